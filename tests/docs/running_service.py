@@ -188,8 +188,9 @@ class RunningService(object):
         """Return the order ids of the probe's events of this kind."""
         return [order_id for order_id, _ in self._events(kind)]
 
-    def handling_processes(self):
-        return {process_id for _, process_id in self._events("handled")}
+    def processes(self, kind):
+        """Return the ids of the processes that have reported an event of this kind."""
+        return {process_id for _, process_id in self._events(kind)}
 
     def committed_orders(self):
         def read_offsets(store):

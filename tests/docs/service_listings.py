@@ -32,6 +32,11 @@ CONSUME_LOOP = "consume_until_closed()"
 PROCESS = "process()"
 QUEUE = "queue"
 
+# What a failed consume loop does to its service
+FAILS = "the service exits with an error"
+STOPS = "the service exits as after SIGTERM, so its page must name a restart policy"
+REPLACES_WORKER = "the host starts a new worker"
+
 EXISTING = "docs/existing_application.rst"
 
 
@@ -50,7 +55,8 @@ class Listing(object):
     :param statuses: the exit statuses of a graceful shutdown
     :param exit_errors: if a graceful shutdown can log tracebacks, the names of kiel's exceptions that they may show
     :param forwards_signals: whether the parent of forked workers passes SIGTERM on
-    :param keeps_running: whether the host outlives a failed consume loop, whose member then only leaves its group
+    :param after_failure: FAILS, STOPS or REPLACES_WORKER
+    :param starts_without_kafka: whether it must wait for Kafka at its start, instead of exiting with an error
     :param close_seconds: the time limit of a listing that stops with ``close()`` alone
     :param needs_host: whether it needs a package of ``host_requirements.txt``
     """
@@ -71,7 +77,8 @@ class Listing(object):
         statuses=(0,),
         exit_errors=None,
         forwards_signals=True,
-        keeps_running=False,
+        after_failure=FAILS,
+        starts_without_kafka=False,
         close_seconds=None,
         needs_host=False,
         runs_on_python2=False,
@@ -90,7 +97,8 @@ class Listing(object):
         self.statuses = statuses
         self.exit_errors = exit_errors
         self.forwards_signals = forwards_signals
-        self.keeps_running = keeps_running
+        self.after_failure = after_failure
+        self.starts_without_kafka = starts_without_kafka
         self.close_seconds = close_seconds
         self.needs_host = needs_host
         self.runs_on_python2 = runs_on_python2
@@ -101,6 +109,9 @@ class Listing(object):
             assert sum(code.count(old) for code in files.values()) == 1, "%s has changed: %r" % (self.name, old)
             files = {name: code.replace(old, new) for name, code in files.items()}
         return files
+
+    def pages(self):
+        return {part[0] for parts in self.sources.values() for part in parts if isinstance(part, tuple)}
 
     def printed_code(self):
         return [_code_of(part) for parts in self.sources.values() for part in parts]
@@ -297,7 +308,7 @@ def dashboard(host):
         forwards_signals=False,
         loop=CONSUME_LOOP,
         group="dashboard",
-        keeps_running=True,
+        starts_without_kafka=True,
         needs_host=True,
     )
 
@@ -366,6 +377,8 @@ LISTINGS = [
         command=UVICORN,
         forking=UVICORN + " --workers 2",
         statuses=UVICORN_STATUSES,
+        after_failure=STOPS,
+        starts_without_kafka=True,
         loop=CONSUME_LOOP,
     ),
     Listing(
@@ -375,6 +388,8 @@ LISTINGS = [
         command=UVICORN,
         forking=UVICORN + " --workers 2",
         statuses=UVICORN_STATUSES,
+        after_failure=STOPS,
+        starts_without_kafka=True,
         loop=PROCESS,
     ),
     dashboard("bokeh"),
@@ -398,7 +413,8 @@ LISTINGS = [
         },
         command=GUNICORN + "service:app",
         forking=GUNICORN + "--workers 2 --preload service:app",
-        keeps_running=True,
+        after_failure=REPLACES_WORKER,
+        starts_without_kafka=True,
         loop=CONSUME_LOOP,
         needs_host=True,
     ),
@@ -407,7 +423,8 @@ LISTINGS = [
         [(EXISTING, "def consume_in_thread"), STREAMLIT_APPLICATION],
         command=STREAMLIT,
         first_request="GET /_stcore/script-health-check",
-        keeps_running=True,
+        after_failure=STOPS,
+        starts_without_kafka=True,
         loop=CONSUME_LOOP,
         needs_host=True,
     ),
@@ -425,7 +442,8 @@ LISTINGS = [
         {"service.py": [GUNICORN_APPLICATION], "gunicorn.conf.py": [("docs/deployment.rst", "worker_exit")]},
         command=GUNICORN + "-k tornado service",
         forking=GUNICORN + "-k tornado --workers 2 --preload service",
-        keeps_running=True,
+        after_failure=REPLACES_WORKER,
+        starts_without_kafka=True,
         loop=CONSUME_LOOP,
     ),
     Listing(

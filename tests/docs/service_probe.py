@@ -95,19 +95,12 @@ def shared(producer_class):
     return create
 
 
-def watched(consumer_class):
-    """Return a constructor whose consumer is reported when it starts to close."""
+def counted(consumer_class):
+    """Return a constructor that reports its process."""
 
     def create(*arguments, **settings):
-        consumer = consumer_class(*arguments, **settings)
-
-        def watch():
-            while not consumer.closing:
-                time.sleep(0.01)
-            report("closing")
-
-        _start_thread(watch)
-        return consumer
+        report("created")
+        return consumer_class(*arguments, **settings)
 
     return create
 

@@ -13,9 +13,9 @@ import time
 import pytest
 import six
 
-from tests.docs import service_listings
+from tests.docs import blocks, service_listings
 from tests.docs.running_service import PARTITIONS, RunningService
-from tests.docs.service_listings import CONSUME_LOOP, LISTINGS, OWN_LOOP, PROCESS
+from tests.docs.service_listings import CONSUME_LOOP, LISTINGS, OWN_LOOP, PROCESS, REPLACES_WORKER, STOPS
 
 SAMPLE = {
     ("own_signal_handler", "sigterm_while_computing"),
@@ -32,7 +32,7 @@ SAMPLE = {
 
 # The handler stays busy for this long after a signal, so that a host has time to pass the signal on.
 BUSY_SECONDS = 0.5
-# A process must have exited, or have left its group, this long after its consume loop failed.
+# A process must have exited, or have been replaced, this long after its consume loop failed.
 REACTION_SECONDS = 15
 # It replaces the 25 s of timeout_ms, which each outage would otherwise use up.
 SHUTDOWN_SECONDS = 3
@@ -104,26 +104,22 @@ def sigterm_during_query(service):
     stop_busy_handler(service, "query", signal.SIGTERM)
 
 
-def start_watching_consumers(service):
+def start_counting_consumers(service):
     for consumer in "kiel.ManagedConsumer", "kiel.GroupedConsumer":
-        service.wrap(consumer, "probe.watched(%s)")
+        service.wrap(consumer, "probe.counted(%s)")
     service.start()
 
 
 def assert_failure_is_not_hidden(service, error):
     """Call this when the consume loop fails."""
-
-    def has_reacted():
-        if not re.search(error, service.log()):
-            return False
-        if service.listing.keeps_running:
-            # A consumer that connects in the background may not have joined yet.
-            return service.reported("closing") and not service.members()
-        return service.has_exited()
-
-    service.wait_for(has_reacted, REACTION_SECONDS)
-    if not service.listing.keeps_running:
-        assert service.exit_status() != 0
+    service.wait_for(lambda: re.search(error, service.log()), REACTION_SECONDS)
+    if service.listing.after_failure == REPLACES_WORKER:
+        service.wait_for(lambda: len(service.processes("created")) > 1, REACTION_SECONDS)
+    elif service.listing.after_failure == STOPS:
+        assert service.exit_status(REACTION_SECONDS) in service.listing.statuses
+        assert service.members() == []
+    else:
+        assert service.exit_status(REACTION_SECONDS) != 0
 
 
 def loop_fails_at_start(service):
@@ -133,7 +129,7 @@ def loop_fails_at_start(service):
     else:
         error = "TOPIC_AUTHORIZATION_FAILED"
         service.cluster.topic_error(service.listing.topic, error)
-    start_watching_consumers(service)
+    start_counting_consumers(service)
     service.wait_while_running(lambda: error in service.log())
     assert_failure_is_not_hidden(service, error)
 
@@ -151,7 +147,7 @@ def loop_fails_later(service):
         service.submit("hang")
         service.wrap("kiel.consume_until_closed", "probe.overriding(%s, handler_timeout_ms=probe.HANDLER_TIMEOUT_MS)")
         error = "has stopped: .*handler_timeout_ms"
-    start_watching_consumers(service)
+    start_counting_consumers(service)
     service.wait_while_running(lambda: service.reported("failing"))
     assert_failure_is_not_hidden(service, error)
 
@@ -165,6 +161,7 @@ def kafka_down_at_start(service):
     service.submit("order-1")
     service.wait_for(lambda: "order-1" in service.reported("handled") or service.has_exited())
     if "order-1" not in service.reported("handled"):
+        assert not service.listing.starts_without_kafka
         assert service.exit_status() != 0
         assert "NoBrokersError" in service.log()
 
@@ -187,7 +184,7 @@ def forked_workers(service):
     def both_have_handled():
         for partition in PARTITIONS:
             service.submit("order-%d" % next(numbers), partition)
-        return len(service.handling_processes()) == 2
+        return len(service.processes("handled")) == 2
 
     service.start(service.listing.forking)
     service.wait_while_running(both_have_handled)
@@ -244,6 +241,13 @@ def test_every_service_listing_has_a_row():
 @pytest.mark.parametrize("listing", LISTINGS, ids=lambda listing: listing.name)
 def test_row_matches_its_listing(listing):
     assert any("probe.work(" in code for code in listing.files().values())
+
+
+def test_listing_that_hides_a_failure_in_its_exit_status_names_a_restart_policy():
+    for listing in LISTINGS:
+        if listing.after_failure == STOPS:
+            for page in listing.pages():
+                assert "restart-policy" in blocks.page(page), listing.name
 
 
 def test_sample_names_cells_of_the_table():
