@@ -115,3 +115,4 @@ class Producer(Client):
     _sent_counts: ProducerCounts
     _transactor: TransactionManager | None
     _take: Callable[..., None]
+    _flush: Callable[[float | None], Future[None]]
