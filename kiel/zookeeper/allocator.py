@@ -12,6 +12,7 @@ from kazoo.exceptions import (
     InvalidACLError,
     KazooException,
     NoAuthError,
+    NoNodeError,
     OperationTimeoutError,
     SessionExpiredError,
 )
@@ -55,6 +56,11 @@ HINTS = {
         "permissions on /kiel/groups"
     ),
 }
+
+MISSING_ZNODE = (
+    "znode %s is missing, because it was deleted or its session expired. The member recovers automatically; stop all "
+    "of a group's members before you delete its znodes"
+)
 
 # `error` is a KielError. start() raises a retriable one only at its timeout.
 _Failure = collections.namedtuple("_Failure", "error is_retriable")
@@ -129,6 +135,7 @@ class PartitionAllocator(object):
         self._seeds = set()  # the partitions that this member adds to a new partition list
         self._seeded_list = None  # ``SharedSet.created`` of the list that has received them
         self._seed_source, self._seed_counts = {}, {}  # the argument of start(), and its last partition counts
+        self._cleaned_at = None  # ``Link.state_changes`` when the released znodes were last checked
         self._state = "new"
         self._running = None  # the Future of ``_run``
         self._failure = None  # a _Failure, until the retry begins
@@ -474,6 +481,7 @@ class PartitionAllocator(object):
             else:
                 is_member = yield self._party.is_member()
             if was_stale and is_member:
+                yield self._delete_restored_znodes()
                 yield self._read()
             elif was_stale:
                 # (Perhaps its session is about to end.)
@@ -496,6 +504,21 @@ class PartitionAllocator(object):
         self._news.ring()
 
     @gen.coroutine
+    def _delete_restored_znodes(self):
+        """A restore from a backup revives the owner znodes that this session has released since.
+
+        They would block their partitions for as long as the session lasts. Nothing shows that ZooKeeper was restored,
+        so the member checks them after every reconnection.
+        """
+        state_changes = self.link.state_changes
+        if state_changes == self._cleaned_at:
+            return
+        for tps in _portions(self.owners.released()):
+            if not (yield self.owners.delete_released(tps)):
+                return  # The connection has changed, so the group will be read again.
+        self._cleaned_at = state_changes
+
+    @gen.coroutine
     def _add_new_seeds(self):
         counts = _counts(self._seed_source)
         grown = [topic for topic, count in counts.items() if count > self._seed_counts.get(topic, 0)]
@@ -511,7 +534,9 @@ class PartitionAllocator(object):
             # kazoo's errors often have no text.
             self._failure = _Failure(self._error(str(error) or repr(error)), is_retriable=True)
             return
-        if not isinstance(error, KielError):
+        if isinstance(error, NoNodeError):
+            error = self._error(MISSING_ZNODE % error.args[0])
+        elif not isinstance(error, KielError):
             error = self._error(HINTS.get(type(error), "%r" % error))
         self._failure = _Failure(error, is_retriable=False)
         self._on_error(error)
@@ -535,6 +560,8 @@ class PartitionAllocator(object):
         members = yield self._party.members()
         self._warn_of_other_clusters(members)
         yield self._assignment.refresh()
+        if known is not self.partitions:
+            self.owners.forget_other_topics(self.shared)
         self.members, self.partitions = frozenset(members), known
         error = None
         try:

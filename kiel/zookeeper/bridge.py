@@ -11,7 +11,7 @@ import re
 import threading
 
 from kazoo.client import KazooClient
-from kazoo.exceptions import ConnectionClosedError, RolledBackError, RuntimeInconsistency
+from kazoo.exceptions import ConnectionClosedError, NoNodeError, RolledBackError, RuntimeInconsistency
 from kazoo.protocol.serialization import CloseInstance
 from kazoo.protocol.states import KeeperState
 from tornado import ioloop
@@ -69,6 +69,7 @@ class Bridge(object):
         self._loop, self._asked = None, set()
         self._told, self._is_coming = collections.deque(), False  # what the loop hears next, and whether it was told to
         self._turn, self._has_ended, self.was_refused = threading.Lock(), False, False
+        self.state_changes = 0  # counted on kazoo's thread, so it is current even if the event loop was blocked
         # kazoo's own would wait up to an hour after a long time without ZooKeeper.
         pauses = dict(max_tries=-1, delay=0.1, backoff=2, max_delay=MOST_PAUSE)
         if options.get("handler") is not None:
@@ -109,6 +110,7 @@ class Bridge(object):
 
     def _state_changed(self, state):
         """On kazoo's thread."""
+        self.state_changes += 1
         self.was_refused = self._client.client_state == KeeperState.AUTH_FAILED
         session_id, _ = self._client.client_id or (None, None)
         self._tell(self._on_state, state, session_id, self._log.session_seconds)
@@ -116,11 +118,11 @@ class Bridge(object):
     def call(self, method, *arguments, **options):
         """A Future of what one of KazooClient's methods gives ("get", "create", ...), or of its KazooException.
 
-        A `watch` is called on the loop, with nothing.
+        A `watch` is called on the loop, with nothing. The text of a NoNodeError is the request's path.
         """
         if options.get("watch") is not None:
             options["watch"] = _Watch(self._tell, options["watch"])
-        return self._result(lambda: getattr(self._client, method + "_async")(*arguments, **options))
+        return self._result(lambda: getattr(self._client, method + "_async")(*arguments, **options), [arguments[0]])
 
     def transact(self, operations):
         """Do all of [(one of TransactionRequest's methods, its arguments)], or none of them: a Future of None.
@@ -130,9 +132,10 @@ class Bridge(object):
         transaction = self._client.transaction()
         for method, arguments in operations:
             getattr(transaction, method)(*arguments)
-        return self._result(transaction.commit_async, _first_error)
+        paths = [arguments[0] for _, arguments in operations]
+        return self._result(transaction.commit_async, paths, _first_error)
 
-    def _result(self, send, error_in=None):
+    def _result(self, send, paths, error_in=None):
         """Return a Future of the request that `send` issues; `error_in` finds an exception in its value, or None."""
         future = futures.keep_quiet(Response())
         if self._has_ended:
@@ -142,7 +145,7 @@ class Bridge(object):
         asked = send()
         self._asked.add(future)
         future.add_done_callback(self._asked.discard)
-        asked.rawlink(lambda ended: self._tell(_settle, future, ended, error_in, clock.now()))
+        asked.rawlink(lambda ended: self._tell(_settle, future, ended, paths, error_in, clock.now()))
         return future
 
     @property
@@ -255,15 +258,20 @@ def _closed_error():
     return ConnectionClosedError("the ZooKeeper session was closed")
 
 
-def _settle(future, ended, error_in, received_at):
+def _settle(future, ended, paths, error_in, received_at):
     future.received_at = received_at
     if not ended.successful():
-        futures.reject(future, ended.exception)
+        futures.reject(future, _with_path(ended.exception, paths[0]))
     elif error_in is None:
         futures.resolve(future, ended.value)
     else:
-        error = error_in(ended.value)
+        error = error_in([_with_path(result, path) for result, path in zip(ended.value, paths)])
         futures.resolve(future, None) if error is None else futures.reject(future, error)
+
+
+def _with_path(result, path):
+    """kazoo's NoNodeError has no text."""
+    return NoNodeError(path) if isinstance(result, NoNodeError) else result
 
 
 def _first_error(results):

@@ -37,6 +37,8 @@ class Link(object):
         self._bridge = Bridge(hosts, session_seconds, options, self._state_changed)
         self._probe = SessionProbe(hosts, options, self._replace_session)
         self._member_path = None
+        self._requested_seconds = session_seconds
+        self._granted_seconds = None  # the session timeout that ZooKeeper last reported
         self.heartbeat = None  # a SessionHeartbeat, once started
         self._news, self._has_ended = futures.Bell(), False
         self._alarm = clock.Alarm(lambda: self._loop, self._look_at_clock)
@@ -70,6 +72,20 @@ class Link(object):
     def session_id(self):
         """That of the session which is connected now, or was last."""
         return self.session.session_id
+
+    @property
+    def state_changes(self):
+        """How often kazoo has connected or disconnected. While it stays the same, requests share one connection."""
+        return self._bridge.state_changes
+
+    @property
+    def timeout_advice(self):
+        """How to get a longer session timeout, as the end of a message."""
+        # kazoo rounds the requested timeout down to milliseconds.
+        if self._granted_seconds is None or self._granted_seconds > self._requested_seconds - 0.002:
+            return "raise zk_session_timeout_ms"
+        text = "raise the servers' maxSessionTimeout, because ZooKeeper granted only %g s of the requested %g s"
+        return text % (self._granted_seconds, self._requested_seconds)
 
     @property
     def has_given_up(self):
@@ -173,6 +189,7 @@ class Link(object):
         self._probe.stop()
         self.is_connected = state == KazooState.CONNECTED
         if self.is_connected:
+            self._granted_seconds = granted_seconds
             if granted_seconds is None:
                 # Assuming more than ZooKeeper negotiated could leave a partition with two owners.
                 granted_seconds = MIN_SESSION_SECONDS
@@ -261,8 +278,9 @@ class Link(object):
             log.warning(
                 "this member cannot confirm its session in time with ZooKeeper at %s, so it pauses delivery and "
                 "commits. The event loop is busy, or responses are slow or lost; move blocking calls to an executor, "
-                "check the network, or raise zk_session_timeout_ms",
+                "check the network, or %s",
                 self._hosts,
+                self.timeout_advice,
             )
 
     def _warn_of_outage(self):

@@ -2,7 +2,7 @@
 import functools
 
 from kazoo.exceptions import KazooException, NodeExistsError, NoNodeError
-from tornado import gen, ioloop
+from tornado import gen, ioloop, locks
 
 from kiel import clock
 
@@ -23,13 +23,17 @@ class Owners(object):
 
     Nodes are made and removed many at a time, by transactions: all of them, or none. Nobody removes another session's,
     not even one that was this member's own: its successor could be anybody's, and look the same.
+
+    A restore from a backup, or an operator, can change a znode's owner without this member's knowledge. The member
+    therefore looks up each znode before it deletes it, however certain it is of having created it.
     """
 
     def __init__(self, link, path, member_path, name, on_change, create_parents):
         self._create_parents = create_parents
         self._link, self._path, self._member_path = link, path, member_path
         self._data = name.encode("utf-8")
-        self._taken = {}  # {(topic, partition): the id of the session that has taken it}
+        self._is_taken = {}  # {(topic, partition): True from the start of a claim until its refusal or release}
+        self._deleting = locks.Lock()  # the second of two concurrent deletions could hit the next owner's znode
         self._watches = {}  # {(topic, partition) that another has: what is called when it becomes free}
         self._freed = set()
         self._alarm = clock.Alarm(ioloop.IOLoop.current, on_change)
@@ -54,7 +58,8 @@ class Owners(object):
     @gen.coroutine
     def take(self, tps):
         """Those of the (topic, partition) that are this member's now."""
-        mine, free, session_id = set(), list(tps), self._link.session_id
+        mine, free = set(), list(tps)
+        self._is_taken.update(dict.fromkeys(free, True))
         while free:
             if (yield self._make(free)):
                 mine.update(free)
@@ -62,8 +67,8 @@ class Owners(object):
             # One of them is there, at least. Each time others get on, so that this has an end.
             looks = yield _all_of([self._look(tp) for tp in free])
             mine.update(tp for tp, found in zip(free, looks) if found == MINE)
+            self._is_taken.update((tp, False) for tp, found in zip(free, looks) if found == ANOTHERS)
             free = [tp for tp, found in zip(free, looks) if found == FREE]
-        self._taken.update(dict.fromkeys(mine, session_id))
         raise gen.Return(mine)
 
     @gen.coroutine
@@ -73,7 +78,7 @@ class Owners(object):
             try:
                 # (The arguments of kazoo's create: path, value, acl, ephemeral)
                 yield self._link.transact(
-                    [("create", (self._path_of(tp), self._data, None, True)) for tp in tps]
+                    [("create", (self.path_of(tp), self._data, None, True)) for tp in tps]
                 )
                 raise gen.Return(True)
             except NodeExistsError:
@@ -90,31 +95,49 @@ class Owners(object):
         # (The same function each time: it is called once.)
         note_free = self._watches.setdefault(tp, functools.partial(self._note_free, tp))
         try:
-            _, stat = yield self._link.call("get", self._path_of(tp), watch=note_free)
+            _, stat = yield self._link.call("get", self.path_of(tp), watch=note_free)
         except NoNodeError:
             self._watches.pop(tp, None)
             raise gen.Return(FREE)
         raise gen.Return(MINE if stat.ephemeralOwner == self._link.session_id else ANOTHERS)
 
-    @gen.coroutine
     def release(self, tps):
-        """Let others have these; gives True when they can."""
-        session_id = self._link.session_id
-        mine = [tp for tp in tps if self._taken.pop(tp, None) == session_id]
-        if len(mine) < len(tps):
-            mine += yield self._find_mine(set(tps).difference(mine))
-        if mine and session_id == self._link.session_id:
-            # If the session has ended all the same, and kazoo has begun another, these may be another member's. This
-            # one's node isn't there then: it is made when this side has heard of the new session.
-            yield self._link.transact(
-                [("check", (self._member_path, -1))] + [("delete", (self._path_of(tp),)) for tp in mine]
-            )
+        """Let others have these. Return a Future of whether they can; otherwise the call must be repeated."""
+        self._is_taken.update(dict.fromkeys(tps, False))
+        return self.delete_released(tps)
+
+    def released(self):
+        """Return the partitions that were released or refused. A restored ZooKeeper may have their znodes again."""
+        return [tp for tp, is_taken in self._is_taken.items() if not is_taken]
+
+    def forget_other_topics(self, topics):
+        """Keep ``released`` from growing with every topic that the group has ever had."""
+        for tp in self.released():
+            if tp[0] not in topics:
+                del self._is_taken[tp]
+
+    @gen.coroutine
+    def delete_released(self, tps):
+        """Delete this session's znodes of these partitions, unless they are taken again. Return as ``release`` does."""
+        with (yield self._deleting.acquire()):
+            state_changes = self._link.state_changes
+            found = yield self._find_mine(tps)
+            if state_changes != self._link.state_changes:
+                # kazoo would send the transaction on another connection, where the lookup may no longer hold.
+                raise gen.Return(False)
+            mine = [tp for tp in found if not self._is_taken.get(tp)]
+            if mine:
+                # If the session has ended all the same, and kazoo has begun another, these may be another member's.
+                # This one's node isn't there then: it is made when this side has heard of the new session.
+                yield self._link.transact(
+                    [("check", (self._member_path, -1))] + [("delete", (self.path_of(tp),)) for tp in mine]
+                )
         raise gen.Return(True)
 
     @gen.coroutine
     def _find_mine(self, tps):
-        """Those of which that has to be looked up, after an answer that was lost for instance."""
-        stats = yield _all_of({tp: self._link.call("exists", self._path_of(tp)) for tp in tps})
+        """Return those whose znodes belong to this session."""
+        stats = yield _all_of({tp: self._link.call("exists", self.path_of(tp)) for tp in tps})
         session_id = self._link.session_id
         raise gen.Return([
             tp for tp, stat in stats.items() if stat is not None and stat.ephemeralOwner == session_id
@@ -129,7 +152,7 @@ class Owners(object):
             names = []
         raise gen.Return({int(name) for name in names if name.isdigit()})
 
-    def _path_of(self, tp):
+    def path_of(self, tp):
         return "%s/%s/%d" % ((self._path,) + tp)
 
 

@@ -1,4 +1,7 @@
-"""The simulated and the embedded ZooKeeper behave like a real one. Each test runs on all three, through a Bridge."""
+"""The simulated and the embedded ZooKeeper behave like a real one. Each test runs on all three, through a Bridge.
+
+The embedded one cannot be restored from a backup, so those tests omit it.
+"""
 
 import asyncio
 import contextlib
@@ -9,8 +12,11 @@ import pytest
 from kazoo import exceptions
 from kazoo.client import KazooState
 
+from tests.support.kafka import free_ports
 from tests.support.relay import Relay
 from tests.support.waiting import until
+from tests.support.zookeeper import ZooKeeperServer
+from tests.support.zookeeper_ensemble import Peer
 from tests.support.zookeeper_rigs import LONG_SECONDS, TIMEOUT_SECONDS, Client, Rig, SimulatedRig
 
 SHORT_SECONDS = 4
@@ -73,6 +79,52 @@ class RealRig(SocketRig):
         await self.loop.run_in_executor(None, self._server.start)
 
 
+class RestorableRig(RealRig):
+    async def back_up(self):
+        self._server.back_up()
+
+    async def restore(self):
+        await self.stop_server()
+        self._server.restore()
+        await self.start_server()
+
+
+class SoleVoter(Peer):
+    """An ensemble of one server. Unlike a standalone server, it has an election when it starts."""
+
+    def __init__(self):
+        super().__init__(1, {1: tuple(free_ports(2))})
+
+    def _is_ready(self):
+        return self.mode == "leader"
+
+    def _settings(self):
+        return dict(super()._settings(), standaloneEnabled="false")
+
+
+class RestorableSimulatedRig(SimulatedRig):
+    def __init__(self, has_election):
+        super().__init__()
+        self._has_election = has_election
+
+    async def back_up(self):
+        self._backup = self._server.back_up()
+
+    async def restore(self):
+        self._server.stop()
+        self._server.restore(self._backup, self._has_election)
+        self._server.start()
+
+
+@pytest.fixture(params=["simulated", pytest.param("real", marks=[pytest.mark.kafka, pytest.mark.release])])
+def restorable_rig(request, has_election):
+    if request.param == "simulated":
+        yield RestorableSimulatedRig(has_election)
+        return
+    with SoleVoter() if has_election else ZooKeeperServer() as server:
+        yield RestorableRig(server)
+
+
 @pytest.fixture(
     params=[
         "simulated",
@@ -96,7 +148,8 @@ def on_each_server(test):
             await rig.close()
 
     @functools.wraps(test)
-    def run(rig):
+    def run(**fixtures):
+        (rig,) = fixtures.values()
         with rig.patches, contextlib.closing(rig.loop):
             rig.loop.run_until_complete(run_and_close(rig))
 
@@ -289,3 +342,51 @@ async def test_session_survives_a_server_outage_that_exceeds_its_timeout(rig):
     await rig.start_server()
     assert (await queued).ephemeralOwner == client.states[0][1]
     await client.reaches(KazooState.SUSPENDED, KazooState.CONNECTED)
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("has_election", [True])
+@on_each_server
+async def test_restore_with_an_election_revives_the_backups_sessions_and_expires_newer_ones(restorable_rig):
+    rig = restorable_rig
+    older = await rig.connect()
+    departed = await rig.connect()
+    released, abandoned, later = (f"{rig.root}/{name}" for name in "abc")
+    await older.call("create", released, ephemeral=True)
+    await departed.call("create", abandoned, ephemeral=True)
+    departed_id = departed.session_id
+    await rig.back_up()
+    await departed.stop()
+    await older.call("delete", released)
+    await older.call("create", later, ephemeral=True)
+    newer = await rig.connect()
+    await rig.restore()
+    await older.reaches(KazooState.SUSPENDED, KazooState.CONNECTED)
+    assert (await older.call("exists", released)).ephemeralOwner == older.session_id == older.states[0][1]
+    assert await older.call("exists", later) is None
+    watches = Watches(older, rig.root)
+    assert (await older.call("exists", abandoned, watch=watches.named("expired"))).ephemeralOwner == departed_id
+    await newer.reaches(KazooState.SUSPENDED, KazooState.LOST, KazooState.CONNECTED)
+    await until(lambda: watches.fired, TIMEOUT_SECONDS)
+    assert await older.call("get_children", rig.root) == ["a"]
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("has_election", [False])
+@on_each_server
+async def test_restore_without_an_election_refuses_a_client_until_the_transaction_id_catches_up(restorable_rig):
+    rig = restorable_rig
+    older = await rig.connect()
+    path = rig.root + "/a"
+    await older.call("create", path, ephemeral=True)
+    await rig.back_up()
+    for _ in range(20):
+        await older.call("set", rig.root, b"")
+    await rig.restore()
+    newer = await rig.connect()
+    assert (await newer.call("exists", path)).ephemeralOwner == older.states[0][1]
+    await asyncio.sleep(SHORT_SECONDS)
+    assert [each[0] for each in older.states] == [KazooState.CONNECTED, KazooState.SUSPENDED]
+    for _ in range(20):
+        await error_of(newer.call("set", path, b"", 7))
+    await older.reaches(KazooState.SUSPENDED, KazooState.CONNECTED)

@@ -64,7 +64,16 @@ class ZooKeeperServer(object):
 
     def delete_data(self):
         """Delete the snapshots and transaction logs of a server that is not running."""
-        shutil.rmtree(os.path.join(self._settings()["dataDir"], "version-2"))
+        shutil.rmtree(self._data_path())
+
+    def back_up(self):
+        """Copy the snapshots and transaction logs. The server may be running."""
+        shutil.copytree(self._data_path(), self._path("backup"))
+
+    def restore(self):
+        """Replace the data of a server that is not running with its backup."""
+        self.delete_data()
+        shutil.copytree(self._path("backup"), self._data_path())
 
     def pause(self):
         """SIGSTOP: it accepts connections, and answers nothing."""
@@ -96,6 +105,9 @@ class ZooKeeperServer(object):
 
     def _path(self, name):
         return os.path.join(self._server.directory, name)
+
+    def _data_path(self):
+        return os.path.join(self._settings()["dataDir"], "version-2")
 
     def _settings(self):
         return {
