@@ -51,6 +51,10 @@ class Membership(object):
         """Return the partitions that are in any of these states."""
         return frozenset().union(*[self._states[state] for state in states])
 
+    def owned_among(self, tps):
+        # type: (AbstractSet[TP]) -> AbstractSet[TP]
+        return tps & self._states["owned"]
+
     @property
     def is_draining(self):
         # type: () -> bool
@@ -104,6 +108,12 @@ class Membership(object):
         if new and not self.is_closing:
             actions.append(Adopt(new))
         return actions + self._settle(now)
+
+    def znodes_missing(self, now, tps):
+        # type: (float, FrozenSet[TP]) -> Actions
+        """The owner znodes of partitions that the member consumes do not exist, so it must claim them again."""
+        self._fire("znode missing", tps)
+        return self._settle(now)
 
     def drained(self, now):
         # type: (float) -> Actions

@@ -25,6 +25,7 @@ TRANSITIONS = {
     ("waiting", "session expired"): "unowned",
     # The member holds the znode and consumes the partition.
     ("owned", "unassigned"): "draining",
+    ("owned", "znode missing"): "unconfirmed",
     ("owned", "session silent"): "unconfirmed",
     ("owned", "session expired"): "uncertain",
     # The partition must move. Delivery has stopped, but the application has an unacknowledged batch.
@@ -39,7 +40,8 @@ TRANSITIONS = {
     # A request to delete the znode is in flight.
     ("releasing", "released"): "unowned",
     ("releasing", "session expired"): "cleaning up",
-    # ZooKeeper was silent for the session timeout. The member keeps its position, but neither delivers nor commits.
+    # ZooKeeper was silent for the session timeout, or the znode is missing. The member keeps its position, but neither
+    # delivers nor commits.
     ("unconfirmed", "claim"): "confirming",
     ("unconfirmed", "session expired"): "uncertain",
     # The session has survived, and a claim checks who holds the znode.

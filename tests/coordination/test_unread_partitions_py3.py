@@ -12,7 +12,7 @@ def test_partitions_are_reported_once_members_stop_claiming(monkeypatch, logbook
     group = SimpleNamespace(name="g", client=SimpleNamespace(rebalance_drain_ms=0))
     link = SimpleNamespace(session=SimpleNamespace(timeout=2 * CHECK_SECONDS))
     assignment = SimpleNamespace(is_known=True, assignees=lambda: {("t", number): "a" for number in range(6)})
-    unread = UnreadPartitions(group, SimpleNamespace(link=link, _assignment=assignment), frozenset, 300)
+    unread = UnreadPartitions(group, SimpleNamespace(link=link, _assignment=assignment), None, 300)
 
     reported = []
     for unowned in 6, 5, 4, 3, 2, 2, 2, 1, 0:

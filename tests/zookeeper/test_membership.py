@@ -76,6 +76,7 @@ class World(object):
             ("doubt_session", self.session == "connected"),
             ("fall_silent", self.session in ("connected", "doubtful")),
             ("delete_znode", self.session == "silent" and self.owner == "me"),
+            ("find_znode_missing", self.session == "connected" and self.state == "owned"),
             ("expire_session", self.session != "lost"),
             ("close", not self.machine.is_closing),
         ]
@@ -125,6 +126,10 @@ class World(object):
     def delete_znode(self):
         if self.owner == "me":
             self.owner = None
+
+    def find_znode_missing(self):
+        self.delete_znode()
+        self._perform(self.machine.znodes_missing(self.now, PARTITION))
 
     def other_claims(self):
         self.owner = "other"
