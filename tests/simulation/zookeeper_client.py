@@ -151,6 +151,10 @@ class SimulatedKazooClient(KazooClient):
         """Whether it belongs to a SessionProbe, and so holds no member's session."""
         return self.logger.max_level == logging.DEBUG
 
+    def resumes(self, session_ids):
+        """Whether its next connection asks for one of these sessions."""
+        return self._session_id in session_ids
+
     def _thread_delay(self):
         return self.network.random.choice([0, 0, 0, 0.001])
 

@@ -30,6 +30,7 @@ from tests.simulation.checks import (
     subscriptions,
     tables,
     transactions,
+    znodes,
 )
 from tests.simulation.history import APPLIED
 
@@ -55,6 +56,7 @@ CHECKS = (
     *ledgers.CHECKS,
     *sessions.CHECKS,
     *start_positions.CHECKS,
+    *znodes.CHECKS,
 )
 
 

@@ -6,6 +6,7 @@ import math
 
 from tests.simulation import consumer_events as events
 from tests.simulation.checks.partition_history import partitions
+from tests.simulation.checks.znodes import SESSION_REVIVED
 from tests.simulation.history import APPLIED, CLOSING, DISTURBED, FAULT, Violation
 
 # These faults cannot prevent a commit, or they mark the only process that they affect as DISTURBED.
@@ -100,11 +101,29 @@ def commits_move_back_only_on_request(history):
                 if is_truncated and event.process in batches:
                     # An explicit commit does not acknowledge its batch, so a truncation returns to the batch's start.
                     lowest = min(lowest, batches[event.process].offset)
+                if _resumes_revived_session(history, partition, event):
+                    lowest = min(lowest, event.offset)
                 if event.kind == events.STORED and lowest == committed:
                     yield APPLIED
                 if event.kind == events.STORED and event.offset < lowest:
                     yield Violation("commit moved the group back", f"{_describe(partition, event)}, from {committed}")
                 committed = event.offset
+
+
+def _resumes_revived_session(history, partition, commit):
+    """Whether the member has its position from before an expiry that it never learned of.
+
+    Manual: "A restore that revives an expired session can move committed offsets back".
+    """
+    revivals = [each for each in history.conditions if each.kind == SESSION_REVIVED and each.subject == commit.process]
+    return any(
+        revival.start <= commit.time
+        and not any(
+            (each.process, each.kind) == (commit.process, events.STARTED) and revival.start <= each.time <= commit.time
+            for each in partition.events
+        )
+        for revival in revivals
+    )
 
 
 def only_the_owner_commits(history):

@@ -18,6 +18,7 @@ from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation import consumer_events as events
 from tests.simulation import situations
 from tests.simulation.checks.sessions import JOINED, LEFT, UNCONFIRMED
+from tests.simulation.checks.znodes import RESTORED, SESSION_REVIVED, ZNODE_DELETED, Deletion
 from tests.simulation.faults import moments
 from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import CLOSE_EXPIRED, CLOSING, DISTURBED, FAULT, Condition
@@ -41,6 +42,7 @@ Tenure = collections.namedtuple("Tenure", "start end has_expired")
 situations.logged("a ZooKeeper session expired with partitions", "the ZooKeeper session expired")
 situations.logged("a ZooKeeper session survived a silence", "is responding again and the session has survived")
 situations.logged("a member replaced a session that ZooKeeper had lost", "no longer has this member's session")
+REVIVED = situations.declare("a restored ZooKeeper had an owner znode that a running member had released")
 situations.logged("a custom allocator_fn failed", "AllocationError")
 situations.logged("a member followed an allocator that disagrees with its own", "allocator disagrees with that of")
 
@@ -218,6 +220,7 @@ class Ownership:
         self._tenures = collections.defaultdict(list)
         server.on_change.append(self._observe_znode)
         server.on_expiry.append(self._observe_expiry)
+        server.on_delete.append(self._observe_deletion)
 
     def _observe_znode(self, event_type, path, znode):
         if path.startswith(OWNERS) and znode.session is not None:
@@ -233,6 +236,9 @@ class Ownership:
                 tenures[-1] = Tenure(tenures[-1].start, self._world.now(), znode.session.has_expired)
                 process.granted.discard(tp)
                 events.note(self._nobody, events.GRANTED, tp)
+
+    def _observe_deletion(self, session, path, znode):
+        self._world.history.mark(ZNODE_DELETED, Deletion(session.process.name, znode.session.process.name, path))
 
     def _observe_expiry(self, session):
         history = self._world.history
@@ -309,7 +315,13 @@ class ZooKeeperFaults:
         if self._world.settings.is_mild:
             chances.update({self._isolate: 0, self._restart: 0})
         chosen = [fault for fault, chance in chances.items() if self._random.random() < chance]
-        await asyncio.gather(*map(self._repeat, chosen))
+        random = self._world.random("restore")
+        if self._world.settings.is_mild or random.random() < 0.4:
+            await asyncio.gather(*map(self._repeat, chosen))
+        else:
+            # Only one fault may stop and start the server.
+            others = [self._repeat(fault) for fault in chosen if fault != self._restart]
+            await asyncio.gather(self._restore(random), *others)
 
     async def _repeat(self, fault):
         world = self._world
@@ -391,3 +403,57 @@ class ZooKeeperFaults:
                 self._world.history.log("fault", "ZooKeeper loses its data")
                 self._server.lose_data()
             self._server.start()
+
+    async def _restore(self, random):
+        """Roll ZooKeeper back to before a partition moved. The outage may outlast the other faults.
+
+        It exceeds the session timeout.
+        Manual: "a member that starts within the session timeout can briefly share a partition".
+        """
+        world = self._world
+        server = self._server
+        backup = await self._choose_backup(random)
+        with world.history.during(FAULT, "ZooKeeper outage"):
+            world.history.log("fault", "ZooKeeper is down")
+            server.stop()
+            await asyncio.sleep(_session_seconds(world) + random.uniform(0.1, 2))
+            has_election = random.random() < 0.8
+            world.history.log("fault", f"ZooKeeper is restored {'with' if has_election else 'without'} an election")
+            running = {each.process: set(each.process.granted) for each in self._connecting(server.sessions)}
+            for client in self._connecting(backup.sessions.keys() - server.sessions.keys()):
+                world.history.mark(SESSION_REVIVED, client.process.name)
+            server.restore(backup, has_election)
+            if has_election and any(process.granted - held for process, held in running.items()):
+                world.history.reach(REVIVED)
+            server.start()
+            for tp in world.cluster.partitions():
+                world.cluster.feed(*tp, 1, has_keys=True)
+            world.history.mark(RESTORED, world.cluster.partitions())
+            # A member that reconnects before the newer ones would claim its old partitions, and release them again.
+            with contextlib.ExitStack() as stack:
+                for client in self._connecting(backup.sessions):
+                    if random.random() < 0.7:
+                        stack.enter_context(client.cut_off())
+                await asyncio.sleep(random.uniform(0, _session_seconds(world) / 2))
+
+    def _connecting(self, session_ids):
+        """Return the running clients that will ask for one of these sessions."""
+        return [each for each in self.clients if each.stopped_at == math.inf and each.resumes(session_ids)]
+
+    async def _choose_backup(self, random):
+        """Wait for a member to release a partition, and return a backup. Most have that partition's znode."""
+        world = self._world
+        server = self._server
+        backups = [server.back_up()]
+        released = asyncio.get_running_loop().create_future()
+
+        def on_delete(session, path, znode):
+            if path.startswith(OWNERS) and not released.done():
+                released.set_result([each for each in backups if each.tree.get(path) is znode])
+
+        with registered(server.on_change, lambda *_: backups.append(server.back_up())):
+            await world.sleep(random.choice([0, 0, 0, random.uniform(0, 5)]))
+            with registered(server.on_delete, on_delete):
+                await asyncio.wait([released], timeout=max(0, world.faults_end_at - world.now()))
+            await world.sleep(random.expovariate(random.choice([0.5, 5, 5])))
+        return random.choice(released.result() if released.done() and random.random() < 0.85 else backups)
