@@ -3,10 +3,11 @@
 import pytest
 from tornado import gen
 
-from kiel import clock, constants, exc
+from kiel import clock, constants, exc, futures
 from kiel.clients.producer import Producer
 from kiel.producing.leader_connections import AcksZeroLeaderChecks
 from kiel.producing.unconfirmed_writes import MAX_SECONDS, SILENCE_MS
+from kiel.protocol.metadata import MetadataRequest
 from kiel.protocol.produce import ProduceResponse
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
@@ -14,6 +15,7 @@ from tests.support.scripted import KAFKA_0_10, KAFKA_4_4, Error, HangUp, Late, N
 from tests.support.waiting import failure, until
 
 TOPIC_AUTHORIZATION_FAILED = 29
+MAY_BE_LOST = "the last records with required_acks=0 may be lost"
 
 
 def disconnect_unless_leader(broker):
@@ -151,21 +153,22 @@ def test_flushing_handlers_keep_up_on_a_busy_event_loop(virtual_clock, burst):
 
 
 @gen.coroutine
-def producer_with_unhandled_requests(cluster, answer):
-    """Produce to two leaders. The first gives this `answer` to the requests with acks=0."""
+def producer_with_unhandled_requests(cluster, answer, broker=0, **options):
+    """Produce to two leaders. The one with the index `broker` gives this `answer` to the requests with acks=0."""
     cluster.move("t", 1, 2)
-    producer = Producer(cluster.addresses, serializer=bytes, required_acks=0)
+    producer = Producer(cluster.addresses, serializer=bytes, required_acks=0, **options)
     yield producer.connect()
-    cluster.brokers[0].on("produce", lambda call: None if call.body.acks else answer)
+    cluster.brokers[broker].on("produce", lambda call: None if call.body.acks else answer)
     for value in b"0", b"1", b"2":
         yield [producer.produce("t", value, partition=partition) for partition in (0, 1)]
     raise gen.Return(producer)
 
 
+@pytest.mark.parametrize("slow_broker", [0, 1])
 @on_loop(timeout=10)
-def test_close_waits_until_a_slow_old_broker_has_handled_the_requests():
+def test_close_waits_until_a_slow_old_broker_has_handled_the_requests(slow_broker):
     with two_brokers(partitions=2, versions=KAFKA_0_10) as cluster:
-        producer = yield producer_with_unhandled_requests(cluster, Late(2))
+        producer = yield producer_with_unhandled_requests(cluster, Late(2), slow_broker)
         yield producer.close()
         assert [values_in(cluster.log("t", partition)) for partition in (0, 1)] == [[b"0", b"1", b"2"]] * 2
 
@@ -178,12 +181,74 @@ def test_close_warns_of_a_frozen_old_broker_without_raising(logbook, timeout_ms,
         began = clock.now()
         yield producer.close(timeout_ms)
         assert clock.now() - began == pytest.approx(seconds, abs=0.1)
-        (line,) = logbook.expect("the last records with required_acks=0 may be lost")
+        (line,) = logbook.expect(MAY_BE_LOST)
         assert cluster.addresses[0] in line and cluster.addresses[1] not in line
         logbook.allow("requests have waited")
 
 
-@pytest.mark.parametrize("timeout_ms", [500, SILENCE_MS, 30000])
+@pytest.mark.parametrize("has_unsent", [False, True])
+@on_loop(timeout=10)
+def test_close_without_time_to_wait_warns_of_each_old_broker(logbook, has_unsent):
+    with two_brokers(partitions=2, versions=KAFKA_0_10) as cluster:
+        producer = yield producer_with_unhandled_requests(cluster, Never())
+        if has_unsent:
+            unsent = failure(producer.produce("missing", b"x"))
+            assert isinstance((yield failure(producer.close(0))), exc.DeadlineError)
+            yield unsent
+            logbook.allow("missing")
+        else:
+            yield producer.close(0)
+        assert len(logbook.expect(MAY_BE_LOST)) == 2
+
+
+@on_loop(timeout=10)
+def test_close_warns_if_the_request_timeout_ends_the_wait(logbook):
+    with two_brokers(partitions=2, versions=KAFKA_0_10) as cluster:
+        producer = yield producer_with_unhandled_requests(cluster, Never(), request_timeout_ms=2000, ack_timeout=500)
+        yield producer.close()
+        (line,) = logbook.expect(MAY_BE_LOST)
+        assert cluster.addresses[0] in line
+
+
+@gen.coroutine
+def producer_behind_a_request(cluster, answer):
+    """Write two records behind a Metadata request that gets this `answer`, as from a throttling broker."""
+    producer = yield producer_for(cluster)
+    yield producer.produce("t", b"0")
+    cluster.brokers[0].on("metadata", answer)
+    futures.keep_quiet(producer.cluster.connected(1).send(MetadataRequest(topics=[])))
+    for value in b"1", b"2":
+        yield producer.produce("t", value)
+    raise gen.Return(producer)
+
+
+@on_loop(timeout=10)
+def test_close_waits_for_a_new_broker_that_owes_an_earlier_response():
+    with two_brokers() as cluster:
+        producer = yield producer_behind_a_request(cluster, Late(3))
+        yield producer.close()
+        assert values_in(cluster.log("t")) == [b"0", b"1", b"2"]
+
+
+@pytest.mark.parametrize("timeout_ms", [0, 2000])
+@on_loop(timeout=10)
+def test_close_warns_if_a_new_broker_still_owes_an_earlier_response(logbook, timeout_ms):
+    with two_brokers() as cluster:
+        producer = yield producer_behind_a_request(cluster, Never())
+        yield producer.close(timeout_ms)
+        assert len(logbook.expect(MAY_BE_LOST)) == 1
+
+
+@on_loop(timeout=10)
+def test_close_does_not_warn_once_the_earlier_response_has_arrived():
+    with two_brokers() as cluster:
+        producer = yield producer_behind_a_request(cluster, Late(1.5))
+        cluster.brokers[0].on("offset", Never())
+        yield producer.close(3000)
+        assert values_in(cluster.log("t")) == [b"0", b"1", b"2"]
+
+
+@pytest.mark.parametrize("timeout_ms", [0, 500, SILENCE_MS, 30000])
 @on_loop(timeout=10)
 def test_close_waits_only_briefly_for_a_silent_new_broker(timeout_ms):
     """A throttling broker is silent too, and handles the requests after the disconnect."""
