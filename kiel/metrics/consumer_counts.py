@@ -1,9 +1,9 @@
 """Per-partition consumer counters for ``metrics()``. Revoked partitions are kept, so that totals are monotonic."""
 
-import collections
+from kiel.metrics.expired_offsets import ExpiredOffsets
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Counter, Dict, Iterable, Mapping, Optional, Tuple, TypeVar  # noqa: F401
+    from typing import Callable, Dict, Mapping, Optional, Tuple, TypeVar  # noqa: F401
 
     from kiel.metrics.counted_interface import CountedReader  # noqa: F401
 
@@ -14,15 +14,12 @@ NAMES = "records", "bytes", "fetches"
 
 
 class ConsumerCounts(object):
-    """Preserves the counters of partition readers after they are removed.
-
-    ``expired`` counts by topic the offsets between an out-of-range position and the log start offset.
-    """
+    """Preserves the counters of partition readers after they are removed."""
 
     def __init__(self):
         # type: () -> None
         self._past = {}  # type: Dict[str, Dict[int, Tuple[int, ...]]]
-        self.expired = collections.Counter()  # type: Counter[str]
+        self.expired = ExpiredOffsets()
 
     def keep(self, reader):
         # type: (CountedReader) -> None
@@ -39,14 +36,7 @@ class ConsumerCounts(object):
     def forget(self, topic):
         # type: (str) -> None
         self._past.pop(topic, None)
-        self.expired.pop(topic, None)
-
-    def expired_counts(self, topics):
-        # type: (Iterable[str]) -> Dict[str, int]
-        """Return ``metrics()["expired"]``. The `topics` start at zero, so that an alert sees their first increase."""
-        counts = dict.fromkeys(topics, 0)
-        counts.update(self.expired)
-        return counts
+        self.expired.forget(topic)
 
     def snapshot(self, readers, lag):
         # type: (Mapping[str, Mapping[int, R]], Optional[Callable[[R], Optional[int]]]) -> Counts

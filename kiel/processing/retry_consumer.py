@@ -195,7 +195,7 @@ class RetryConsumer:
             text = "group %s: up to %d records in retry topic %s[%d] expired or were deleted before their retry "
             text += "(offsets %d to %d); raise the topic's retention.ms"
             log.warning(text, self._group.name, first - offset, *tp, offset, first - 1)
-            self._group.assignment.fetcher.read_counts.expired[tp[0]] += first - offset
+            self._group.assignment.fetcher.read_counts.expired.add(*tp, offset, first)
         return (offset, committed.metadata or "") if committed is not None and first <= offset <= end else (first, "")
 
     def warn_if_stranded(self) -> None:

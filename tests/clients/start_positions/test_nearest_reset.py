@@ -15,7 +15,7 @@ from tests.support.clients import consumer_of, member_of
 from tests.support.consuming import gathered
 from tests.support.group_scripts import append, code, committed
 from tests.support.loop import on_loop
-from tests.support.ranges import drain, every_consumer
+from tests.support.ranges import drain, every_consumer, every_group
 from tests.support.scripted import KAFKA_2_0, KAFKA_4_4, Error, ScriptedCluster
 from tests.support.waiting import until
 
@@ -225,3 +225,51 @@ def test_unsubscribing_discards_the_count_of_expired_offsets(cluster, logbook):
     yield until(lambda: "parts" not in consumer.metrics()["expired"])
     yield consumer.close()
     logbook.expect("2 offsets expired")
+
+
+@every_group
+@on_loop()
+def test_rebalances_do_not_count_expired_offsets_again(cluster, connect, logbook):
+    @gen.coroutine
+    def member():
+        consumer = yield connect(out_of_range_reset="nearest", autocommit=False)
+        consumer.subscribe(["parts"])
+        yield consumer.wait_until_ready()
+        raise gen.Return(consumer)
+
+    for partition in 0, 1:
+        cluster.produce_many("parts", range(6), partition=partition)
+    consumer = yield member()
+    yield consumer.commit_offsets({"parts": {0: 1, 1: 1}})
+    yield consumer.close()
+    cluster.delete_records("parts", 0, 3)
+    cluster.delete_records("parts", 1, 4)
+
+    consumer = yield member()
+    yield until(lambda: consumer.metrics()["expired"] == {"parts": 5})
+    other = yield member()
+    yield until(lambda: other.allocation["parts"])
+    yield other.close()
+    yield until(lambda: [consumer.position("parts", each) for each in consumer.allocation["parts"]] == [3, 4])
+    assert consumer.metrics()["expired"] == {"parts": 5}
+    yield consumer.close()
+    assert len(logbook.expect("offsets expired")) > 2
+
+
+@on_loop()
+def test_expired_offsets_of_a_recreated_topic_are_added(logbook):
+    with cluster_with_five_records(KAFKA_4_4) as cluster:
+        cluster.log("t").truncate(3)
+        consumer = yield at_offset(cluster, 0)
+        assert (yield gathered(consumer, "t", 2)) == [3, 4]
+        cluster.delete_topic("t")
+        cluster.create_topic("t", [[1]])
+        append(cluster, 0, 100)
+        assert (yield gathered(consumer, "t", 1)) == [100]
+        for value in range(1, 5):
+            append(cluster, 0, value)
+        cluster.log("t").truncate(4)
+        assert (yield gathered(consumer, "t", 1)) == [4]
+        assert consumer.metrics()["expired"] == {"t": 6}
+        yield consumer.close()
+    assert len(logbook.expect("3 offsets expired")) == 2
