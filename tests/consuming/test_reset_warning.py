@@ -27,3 +27,4 @@ def test_backward_reset_reports_its_direction_and_distance(kiel_cluster, logbook
     assert values == delivered
     (warning,) = logbook.expect("t[0]: offset 7 is out of range; resetting to the " + text)
     assert "expired" not in warning and "Set out_of_range_reset" not in warning
+    assert ('"earliest" would not skip them' in warning) == (policy != "earliest")

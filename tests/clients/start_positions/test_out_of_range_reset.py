@@ -12,7 +12,7 @@ from tests.support.waiting import failure, until
 
 connect = ranges.connect
 
-ADVICE = 'Set out_of_range_reset="nearest"'
+ADVICE = 'Set out_of_range_reset="nearest" instead of "latest"'
 EXPIRED = "1 offsets expired between the old position and the log start"
 
 
@@ -39,7 +39,7 @@ def test_reset_delivers_the_retained_records(cluster, connect, logbook, auto_off
     assert consumer.metrics()["expired"] == {"parts": 1}
     yield consumer.close()
     (warning,) = logbook.expect('skips 0 retained records (out_of_range_reset is "%s"). %s' % (policy, EXPIRED))
-    assert ADVICE not in warning
+    assert "Set out_of_range_reset" not in warning
 
 
 @every_group
