@@ -9,12 +9,13 @@ import kiel  # noqa: E402
 project = "kiel"
 copyright = "kiel's authors"
 version = release = kiel.__version__
-extensions = ["sphinx.ext.autodoc", "settings_table", "signatures", "transitions"]
+extensions = ["myst_parser", "sphinx.ext.autodoc", "settings_table", "signatures", "transitions"]
 html_theme = "furo"
 html_static_path = ["_static"]
 html_css_files = ["manual.css"]
 highlight_language = "none"  # blocks without a language are commands or output
 html_search_scorer = os.path.join(EXTENSIONS, "search_scorer.js")
 smartquotes = False  # quoted values and messages must survive copying
+myst_heading_anchors = 2  # the changelog links to its own headings
 exclude_patterns = ["_build"]
 toc_object_entries_show_parents = "hide"  # "process()" fits the sidebar; "ManagedConsumer.process()" does not
