@@ -115,4 +115,4 @@ class Producer(Client):
     _sent_counts: ProducerCounts
     _transactor: TransactionManager | None
     _take: Callable[..., None]
-    _flush: Callable[[float | None], Future[None]]
+    def _flush(self, timeout_ms: float | None) -> Future[None]: ...
