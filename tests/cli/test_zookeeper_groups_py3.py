@@ -51,19 +51,26 @@ def test_describe_shows_no_unowned_partitions_for_a_healthy_group(kiel_cluster, 
     assert status == 0 and "orders:0,1" in out and "no owner" not in out
 
 
-def test_list_shows_a_group_that_changed_to_managed_consumer(kiel_cluster, kiel_zookeeper):
+@pytest.mark.parametrize("version", [0, 4], ids=["before Kafka 2.6", "with states"])
+def test_list_shows_the_kind_of_the_running_members(kiel_cluster, kiel_zookeeper, version):
     kiel_cluster.create_topic("orders", 1)
+    kiel_cluster.set_api_versions("list_groups", 0, version)
+
+    async def list_groups(client):
+        async with kiel.Admin(kiel_cluster.brokers, kiel_zookeeper.hosts) as admin:
+            async with kiel.ManagedConsumer(kiel_cluster.brokers, "billing", ["orders"]) as member:
+                await member.wait_until_ready()
+                # Members of both kinds are running, and only this call can show those in ZooKeeper.
+                assert await admin.list_groups() == {"billing": ("billing", "Stable", "zookeeper")}
+                client.delete("/kiel/groups/billing/members/m")
+                assert await admin.list_groups("Stable") == {"billing": ("billing", "Stable", "classic")}
+            assert await admin.list_groups() == {"billing": ("billing", "Empty", "zookeeper")}
+            kiel_cluster.push_errors("describe_groups", ["GROUP_AUTHORIZATION_FAILED"])
+            assert await admin.list_groups() == {"billing": ("billing", "Empty", "zookeeper")}
+
     with session(kiel_zookeeper.hosts) as client:
         add_group(client, "/kiel/groups/billing")
-        client.delete("/kiel/groups/billing/members/m")
-
-    async def list_groups():
-        member = kiel.ManagedConsumer(kiel_cluster.brokers, "billing", ["orders"])
-        async with member, kiel.Admin(kiel_cluster.brokers, kiel_zookeeper.hosts) as admin:
-            await member.wait_until_ready()
-            return await admin.list_groups()
-
-    assert asyncio.run(list_groups()) == {"billing": ("billing", "Stable", "classic")}
+        asyncio.run(list_groups(client))
 
 
 def test_describe_reports_a_malformed_partition_list(kiel_cluster, kiel_zookeeper, kiel_cli):
