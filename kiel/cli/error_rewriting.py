@@ -17,6 +17,7 @@ FLAGS = (
     ("connect_timeout_ms", "--timeout-ms"),
     ("api_timeout_ms", "--api-timeout-ms"),
     ("zk_hosts", "--zookeeper"),
+    ("zookeeper_connect", "--zookeeper-connect"),
 )
 
 # A Registry's settings have the same names as a client's.

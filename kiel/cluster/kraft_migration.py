@@ -26,13 +26,13 @@ _UNSUPPORTED_VERSION = errors.named("UNSUPPORTED_VERSION").code
 
 _BEFORE = (
     "group %s stores its offsets in ZooKeeper, and a migration of these brokers to KRaft would leave them behind. "
-    "Move them to Kafka before the migration; see " + GUIDE
+    "Move them to Kafka before the migration, with `kiel groups copy-offsets`; see " + GUIDE
 )
 
 _AFTER = (
     "offsets in ZooKeeper require Kafka 3 or earlier in ZooKeeper mode. A migration to KRaft leaves them in the znodes "
     "/consumers/%(group)s/offsets/TOPIC/PARTITION. Stop all members, and copy any such offsets with "
-    "`kiel groups reset %(group)s --offset-storage kafka --offsets TOPIC:PARTITION=OFFSET`. "
+    "`kiel groups copy-offsets %(group)s --zookeeper HOSTS`. "
     "Only then omit offset_storage (--offset-storage); see " + GUIDE
 )
 

@@ -128,7 +128,7 @@ def test_reset_that_moves_offsets_to_kafka_warns_only_if_they_differ(old, group,
     status, _, err = kiel_cli(old, *reset, "--offsets=orders:" + offsets)
     assert status == 0
     if wrong:
-        assert f"correct --offsets for {wrong} (see docs/kraft.rst)" in err
+        assert f"differs from them for {wrong}. To move them to Kafka, use `kiel groups copy-offsets`" in err
     else:
         assert "--offset-storage" not in err and "no committed offsets in Kafka yet" in err
 
@@ -226,3 +226,16 @@ def test_stopped_workers_can_be_reset_without_zookeeper(old, group, kiel_cli):
     status, _, err = kiel_cli(old, *reset)
     assert status == 1 and "--workers-stopped" in err
     assert json.loads(kiel_cli(old, *reset, "--workers-stopped")[1]) == {"orders": {"0": 7}}
+
+
+def test_list_shows_a_running_managed_consumer_despite_its_old_znodes(old, group):
+    async def change_to_managed_consumer():
+        await group.read("kafka", 4)
+        member = kiel.ManagedConsumer(old.bootstrap, group.name, ["orders"])
+        async with member, kiel.Admin(old.bootstrap, group.zk_hosts) as admin:
+            await member.wait_until_ready()
+            return (await admin.list_groups())[group.name]
+
+    if old.version == "0.8.2.2":
+        pytest.skip("Kafka 0.8.2 coordinates no groups")
+    assert asyncio.run(change_to_managed_consumer()) == (group.name, "Stable", "classic")

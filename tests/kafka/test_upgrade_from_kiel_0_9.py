@@ -139,14 +139,9 @@ class Group(object):
         output = self.enter(blocks.shell(PAGE, "--to beginning"))
         assert re.search(r"billing +orders +3 +- ", output), output
 
-    def copy_offsets(self, listing):
-        """Run the listing's `lag`, and then its `reset` with the printed offsets instead of the example's."""
-        lag, reset = listing.split("\n", 1)
-        header, rows = self.enter(lag).split("\n", 1)
-        table = [dict(zip(header.split(), row.split())) for row in rows.splitlines()]
-        assert len(table) == PARTITIONS
-        offsets = ",".join("%(PARTITION)s=%(COMMITTED)s" % row for row in table)
-        self.enter(replaced(reset, r"orders:\S+", "orders:" + offsets))
+    def copy_offsets(self, command):
+        output = self.enter(command.rstrip() + " --yes")
+        assert "Copied " in output, output
 
     def refill_backlog(self):
         numbers = range(self.sent, len(self.handled()) + BACKLOG)
@@ -237,8 +232,8 @@ def group(zookeeper, tmpdir):
 
 @pytest.mark.parametrize("loop", ["own_loop", "consume_until_closed"])
 def test_upgrade_and_rollback_handle_each_record_once(group, kiel_0_9, record_property, loop):
-    move_to_kafka = blocks.shell(KRAFT_PAGE, "--topic orders --offset-storage zookeeper")
-    copy_back = blocks.shell(KRAFT_PAGE, "--topic orders\n")
+    move_to_kafka = blocks.shell(KRAFT_PAGE, "copy-offsets billing\n")
+    copy_back = blocks.shell(KRAFT_PAGE, "--to-zookeeper")
     program = new_program(loop)
     group.drain(group.start(kiel_0_9, OLD_PROGRAM))
 

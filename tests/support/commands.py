@@ -1,6 +1,7 @@
 """Runs ``python -m kiel`` commands, either in a subprocess with pipes or in the test's process."""
 
 import asyncio
+import contextlib
 import io
 import logging
 import os
@@ -63,16 +64,32 @@ def in_process_runner(cluster, monkeypatch, capsys, caplog):
     return run
 
 
-def start(home, argv):
+def start(home, argv, stdin=subprocess.DEVNULL):
     """Start the command, and return a Popen with pipes for stdout and stderr."""
     return subprocess.Popen(
         argv,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
-        stdin=subprocess.DEVNULL,
+        stdin=stdin,
         env=environment(home),
         preexec_fn=restore_default_sigint,
     )
+
+
+@contextlib.contextmanager
+def at_prompt(home, argv):
+    """Start the command with a terminal as its stdin, and yield its Popen once it asks for confirmation."""
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb"), open(terminal, "rb") as stdin, start(home, argv, stdin) as command:
+        try:
+            shown = b""
+            while not shown.endswith(b"[y/N] "):
+                data = os.read(command.stderr.fileno(), 65536)
+                assert data, shown
+                shown += data
+            yield command
+        finally:
+            command.kill()
 
 
 def produce_raw_records(cluster, topic, records):

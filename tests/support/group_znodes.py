@@ -25,3 +25,12 @@ def add_group(client, root, topics=("orders",)):
     client.create(root + "/partitions", json.dumps(partitions).encode(), makepath=True)
     client.create(root + "/members/m", json.dumps({"id": "1", "topics": topics}).encode(), makepath=True)
     client.create(root + "/owners/orders/1", b"m", makepath=True)
+
+
+def add_offsets(client, group, offsets, chroot=""):
+    """Store {topic: {partition: offset, or a znode's bytes}} as a broker in ZooKeeper mode does."""
+    for topic, each in offsets.items():
+        parent = "%s/consumers/%s/offsets/%s" % (chroot, group, topic)
+        client.ensure_path(parent)
+        for partition, offset in each.items():
+            client.create("%s/%s" % (parent, partition), offset if isinstance(offset, bytes) else str(offset).encode())

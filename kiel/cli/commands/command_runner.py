@@ -44,6 +44,7 @@ CLOSED_PIPE = 128 + 13
 Action = Callable[[argparse.Namespace, Admin], Awaitable[None]]
 
 T = TypeVar("T")
+A = TypeVar("A", bound=Admin)
 
 
 class Subparsers(Protocol):
@@ -75,23 +76,24 @@ def run(work: Callable[[], Coroutine[Any, Any, Optional[int]]], logs_warnings: b
 
 def actions(
     commands: Subparsers, name: str, text: str, reserved: Sequence[str] = ()
-) -> Callable[[str, Action, str], argparse.ArgumentParser]:
+) -> Callable[[str, Optional[Action], str], argparse.ArgumentParser]:
     """Add a command with subcommands. Return a function that adds a subcommand and returns its parser.
 
-    That function takes the name, ``async def work(args, admin)`` and the help text. `reserved` lists connection
-    flags that the subcommands define differently.
+    That function takes the name, ``async def work(args, admin)`` and the help text. Without `work`, the caller sets
+    the parser's default for ``run``. `reserved` lists connection flags that the subcommands define differently.
     """
     parser = commands.add_parser(name, help=text, description=text[0].upper() + text[1:] + ".")
     subparsers = parser.add_subparsers(metavar="ACTION", dest="action", required=True)
     connection = argparse.ArgumentParser(add_help=False)
     options.add_to(connection, reserved)
 
-    def add(name: str, work: Action, text: str) -> argparse.ArgumentParser:
+    def add(name: str, work: Optional[Action], text: str) -> argparse.ArgumentParser:
         subparser = subparsers.add_parser(
             name, help=text, description=text[0].upper() + text[1:] + ".", parents=[connection]
         )
         subparser.add_argument("--json", action="store_true", help="print the result as JSON")
-        subparser.set_defaults(run=lambda args: administer(args, lambda admin: work(args, admin)))
+        if work is not None:
+            subparser.set_defaults(run=lambda args: administer(args, lambda admin: work(args, admin)))
         return subparser
 
     return add
@@ -99,7 +101,11 @@ def actions(
 
 def administer(args: argparse.Namespace, work: Callable[[Admin], Awaitable[None]]) -> int:
     """Run an async function with a connected Admin."""
+    return run_with(args, Admin, work)
 
+
+def run_with(args: argparse.Namespace, create: Callable[..., A], work: Callable[[A], Awaitable[None]]) -> int:
+    """Like ``administer``, with the client that `create` returns for the connection options."""
     # This may prompt for a password.
     client_settings = options.client_settings(args)
     client_settings.update(options.zookeeper_settings(args))
@@ -107,7 +113,7 @@ def administer(args: argparse.Namespace, work: Callable[[Admin], Awaitable[None]
         client_settings["offset_storage"] = args.offset_storage
 
     async def run_with_admin() -> None:
-        async with Admin(**client_settings) as admin:
+        async with create(**client_settings) as admin:
             await work(admin)
 
     # Failures are raised, so warnings would be redundant.

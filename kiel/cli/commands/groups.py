@@ -8,7 +8,16 @@ from typing import Dict, List, Tuple
 
 from kiel import Admin
 from kiel.cli import options
-from kiel.cli.commands import changes, command_runner, group_lag, offset_reset, output, worker_groups, zookeeper_groups
+from kiel.cli.commands import (
+    changes,
+    command_runner,
+    group_lag,
+    offset_copy,
+    offset_reset,
+    output,
+    worker_groups,
+    zookeeper_groups,
+)
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
 from kiel.clients.admin.groups import SHARE, ZOOKEEPER, Group, GroupMember
@@ -47,6 +56,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
             default="kafka",
             help="where the group commits (default: kafka); zookeeper requires --topic",
         )
+    offset_copy.add_to(add("copy-offsets", None, "copy an inactive group's offsets from ZooKeeper to Kafka, or back"))
     text = "delete a group's offsets for topics that it no longer consumes"
     delete_offsets = action("delete-offsets", _delete_offsets, text, ("group", ""), ("topics", "+"))
     remove_parser = action(

@@ -15,6 +15,8 @@ pytestmark = pytest.mark.real_time
 
 WARNING = "group g stores its offsets in ZooKeeper"
 ZNODES = "/consumers/g/offsets/TOPIC/PARTITION"
+KAFKA_2_8 = dict(KAFKA_3, offset=(0, 6))
+KAFKA_3_0 = dict(KAFKA_3, offset=(0, 7))
 
 
 def member(cluster, zookeeper, storage="zookeeper"):
@@ -51,6 +53,8 @@ def consume_and_commit(cluster, consumer):
         (member, KAFKA_3, use_zookeeper, 1),
         (copied_class, KAFKA_3, use_zookeeper, 1),
         (member_with_offsets_in_kafka, KAFKA_3, use_zookeeper, 0),
+        (member, KAFKA_3_0, use_zookeeper, 1),
+        (member, KAFKA_2_8, use_zookeeper, 0),
         (member, KAFKA_2_0, use_zookeeper, 0),
         (copied_class, KAFKA_2_0, use_zookeeper, 0),
         (member, KAFKA_3, imitate_kafka, 0),
@@ -97,7 +101,7 @@ def test_errors_name_the_znodes_after_the_migration(kiel_zookeeper, versions, ki
         failures.append((yield failure(consumer.commit_offsets(offsets={"t": {0: 0}}))))
         yield consumer.close()
     for error in failures:
-        assert type(error) is kind and ZNODES in str(error)
+        assert type(error) is kind and ZNODES in str(error) and "kiel groups copy-offsets g " in str(error)
 
 
 @pytest.mark.parametrize("versions, name", [(KAFKA_3, "UNSUPPORTED_VERSION"), (KAFKA_4_4, "UnsupportedVersionError")])
