@@ -171,6 +171,10 @@ def test_moved_group_gets_no_warning_about_its_znodes_after_recreation(
         async with kiel.Producer(**shell.client_options) as producer:
             await producer.produce_many(topic, values)
 
+    async def is_revoked(member):
+        await member.consume(topic)
+        return not member.allocation.get(topic)
+
     async def main():
         member = kiel.ManagedConsumer(zookeeper_mode.bootstrap, shell.group, [topic], auto_offset_reset="earliest")
         async with kiel.Admin(**shell.client_options) as client:
@@ -182,6 +186,8 @@ def test_moved_group_gets_no_warning_about_its_znodes_after_recreation(
                     await until(lambda: member.consume(topic))
                 await client.delete_topics(topic)
                 await until(lambda: client.committed(shell.group), accept=lambda offsets: not offsets)
+                if is_running:
+                    await until(lambda: is_revoked(member), 60, retry_on=kiel.UnknownTopicError)
                 await create(client, ["new"] * 2)
                 if not is_running:
                     await member.connect()
