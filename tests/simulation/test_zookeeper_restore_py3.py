@@ -7,6 +7,7 @@ import pytest
 
 import kiel
 from kiel import clock
+from kiel.zookeeper.allocator import AT_A_TIME
 from tests.support.waiting import until
 from tests.support.zookeeper_rigs import SIMULATED_ADDRESS, SimulatedRig
 
@@ -105,15 +106,16 @@ async def test_znode_that_was_taken_again_remains(server, restore, a, b):
 
 
 @with_two_members
-async def test_znode_that_is_taken_during_its_check_remains(server, restore, a, b):
-    await a.take([TP])
+async def test_znode_that_is_taken_while_others_are_checked_remains(server, restore, a, b):
+    tps = [("t", number) for number in range(AT_A_TIME + 1)]
+    await a.take(tps)
     backup = server.back_up()
-    await a.release([TP])
+    await a.release(tps)
     claims = []
-    after_next_lookup(a, lambda: claims.append(a.take([TP])))
+    after_next_lookup(a, lambda: claims.append(a.take(tps[-1:])))
     await restore(backup)
-    assert await claims[0] == ({TP}, set())
-    assert owner(server) == "a"
+    assert await claims[0] == ({tps[-1]}, set())
+    assert await a.owners.owned("t") == {AT_A_TIME}
 
 
 @with_two_members
