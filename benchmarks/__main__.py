@@ -5,8 +5,8 @@
     python -m benchmarks --only tls --clients kiel,aiokafka
 
 Scenarios and clients are listed in benchmarks/scenarios.py. --only also accepts the modules in benchmarks/suites.
-The output ends with kiel's goals. The exit status is 1 only if kiel raises an error in a scenario, not for a missed
-goal or a timeout.
+The output ends with kiel's goals. The exit status is 1 if kiel raises an error in a scenario or the setup fails, but
+not for a missed goal or a timeout.
 """
 import argparse
 import contextlib
@@ -15,6 +15,7 @@ import sys
 import time
 
 from benchmarks import benchmark_broker, figures, goals, provenance, python_build, report, suites
+from benchmarks.instructions.builds import BenchmarkError
 from benchmarks.runner import Runner
 from benchmarks.scenarios import CLIENTS, SCENARIOS
 from tests.support.zookeeper import ZooKeeperServer
@@ -73,26 +74,16 @@ def _clients(text):
 
 
 def measure(options, runner, deadline):
-    """Run the first round of everything before any repetition, and save after each scenario."""
+    """Run the replicated scenarios first, because their brokers would disturb the others."""
     machine = report.machine()
     print(provenance.about(machine), flush=True)
     if not python_build.is_optimized():
         print(python_build.WARNING, file=sys.stderr)
-    for number in range(1 if options.smoke else options.rounds):
-        for name in options.only:
-            began = time.monotonic()
-            if number and name not in SCENARIOS:
-                continue
-            if number and began > deadline:
-                print("round %d of %s: skipped, because --minutes has passed" % (number + 1, name), file=sys.stderr)
-                continue
-            if name in SCENARIOS:
-                runner.run(SCENARIOS[name], options.clients, number)
-            else:
-                runner.run_suite(name)
-            print("round %d of %s: %.1f s" % (number + 1, name, time.monotonic() - began), file=sys.stderr)
-            if options.save:
-                report.save(options.save, machine, runner.results, runner.suites)
+    replicated = [name for name in options.only if name in SCENARIOS and SCENARIOS[name].job.get("replicated")]
+    if replicated:
+        with runner.cluster([SCENARIOS[name] for name in replicated]):
+            _run_rounds(replicated, options, runner, machine, deadline)
+    _run_rounds([name for name in options.only if name not in replicated], options, runner, machine, deadline)
     if options.publish:
         report.publish(options.save)
     for name, clients in runner.results.items():
@@ -105,5 +96,27 @@ def measure(options, runner, deadline):
     return 1 if runner.is_broken else 0
 
 
+def _run_rounds(names, options, runner, machine, deadline):
+    """Run the first round of everything before any repetition, and save after each scenario."""
+    for number in range(1 if options.smoke else options.rounds):
+        for name in names:
+            began = time.monotonic()
+            if number and name not in SCENARIOS:
+                continue
+            if number and began > deadline:
+                print("round %d of %s: skipped, because --minutes has passed" % (number + 1, name), file=sys.stderr)
+                continue
+            if name in SCENARIOS:
+                runner.run(SCENARIOS[name], options.clients, number)
+            else:
+                runner.run_suite(name)
+            print("round %d of %s: %.1f s" % (number + 1, name, time.monotonic() - began), file=sys.stderr)
+            if options.save:
+                report.save(options.save, machine, runner.results, runner.suites, runner.machines)
+
+
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except BenchmarkError as error:
+        sys.exit(str(error))

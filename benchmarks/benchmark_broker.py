@@ -1,4 +1,7 @@
-"""The benchmarks' Kafka broker, with a plaintext listener, a TLS listener and one behind a delayed link."""
+"""The benchmarks' Kafka servers.
+
+The single broker has a plaintext listener, a TLS listener and one behind a delayed link. The cluster has three brokers.
+"""
 
 import contextlib
 import os
@@ -9,6 +12,8 @@ from typing import Dict, Iterator, NamedTuple, Optional
 
 from benchmarks import delayed_link
 from tests.support import certificates, kafka
+
+REPLICATED_TOPIC = "bench-replicated"
 
 
 class BenchmarkBroker(NamedTuple):
@@ -41,3 +46,11 @@ def start() -> Iterator[BenchmarkBroker]:
         relay = [sys.executable, "-I", delayed_link.__file__, str(delayed), str(hidden)]
         with subprocess.Popen(relay, stdin=subprocess.PIPE), servers:
             yield BenchmarkBroker({"plain": plain, "tls": tls, "delayed": delayed}, authority.path, logs)
+
+
+@contextlib.contextmanager
+def start_cluster(partitions: int) -> Iterator[str]:
+    """Yield the address of one of three brokers. Each has a replica of every partition of REPLICATED_TOPIC."""
+    with kafka.KafkaServers(brokers=3, config={"min.insync.replicas": 2}, jvm=kafka.FAST_JVM) as servers:
+        servers.create_topic(REPLICATED_TOPIC, partitions, replication=3)
+        yield servers.bootstrap[0]

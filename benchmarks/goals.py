@@ -2,7 +2,17 @@
 import collections
 
 from benchmarks import data, figures
-from benchmarks.scenarios import AIOKAFKA, BARE_LOOP, CONFLUENT, FLOOR, INSTALLED, KAFKA_PYTHON, KIEL, SCENARIOS
+from benchmarks.scenarios import (
+    AIOKAFKA,
+    BARE_LOOP,
+    CONFLUENT,
+    FETCH_INTERVAL,
+    FLOOR,
+    INSTALLED,
+    KAFKA_PYTHON,
+    KIEL,
+    SCENARIOS,
+)
 
 ALL = (CONFLUENT, INSTALLED, AIOKAFKA, KAFKA_PYTHON)
 
@@ -20,6 +30,8 @@ def _at_most(scenario, figure, factor, other):
 
 
 def _goals():
+    yield _at_most("cluster-200", "cpu_us", 0.9, AIOKAFKA)
+    yield Goal(("cluster-200", FETCH_INTERVAL), [("cluster-200", AIOKAFKA)], "cpu_us", None, 0.7, " times")
     for scenario in "live-500", "live-5000":
         yield _at_most(scenario, "cpu_us", 0.75, AIOKAFKA)
     for name, factor, other in (
@@ -82,6 +94,8 @@ def lines(results):
         if outcome is not None:
             bound = "at most %g" % goal.most if goal.least is None else "at least %g" % goal.least
             subject = "%s, %s" % (SCENARIOS[goal.mine[0]].title, FIGURES[goal.figure])
+            if goal.mine[1] != KIEL:
+                subject += " of " + goal.mine[1]
             yield "%s: %s%s%s; measured %s" % (subject, bound, goal.unit, _whose(goal), outcome)
 
 

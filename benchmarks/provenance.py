@@ -1,11 +1,32 @@
 """Describes the run that measured a figure."""
 
+import os
+import platform
+import subprocess
+import sys
 from typing import Any, Dict
 
 # The contents of a results file; see report.load().
 Saved = Dict[str, Any]
 # The date, versions and hardware of a run; see report.machine().
 Machine = Dict[str, Any]
+
+CPU_INFO = "/proc/cpuinfo"
+
+
+def cpu_model() -> str:
+    """Include the family and model numbers on x86 Linux, because a virtual machine often hides the full name."""
+    if sys.platform == "darwin":
+        return subprocess.check_output(["sysctl", "-n", "machdep.cpu.brand_string"], text=True).strip()
+    fields = {}
+    if os.path.exists(CPU_INFO):
+        with open(CPU_INFO) as source:
+            for line in source:
+                name, _, value = line.partition(":")
+                fields[name.strip()] = value.strip()
+    if "cpu family" in fields:
+        return "%(model name)s, family %(cpu family)s, model %(model)s" % fields
+    return fields.get("model name") or platform.machine()
 
 
 def about(machine: Machine) -> str:
@@ -14,8 +35,9 @@ def about(machine: Machine) -> str:
 
 def environment(machine: Machine) -> str:
     others = ", ".join("%s %s" % item for item in machine["others"].items())
-    text = "%(records)s record codec; {}; Python %(python)s ({}); Kafka %(kafka)s; %(cores)d cores"
-    return (text % machine).format(others, machine.get("build", "build not recorded"))
+    text = "%(records)s record codec; {}; Python %(python)s ({}); Kafka %(kafka)s; %(cores)d cores ({})"
+    build = machine.get("build", "build not recorded")
+    return (text % machine).format(others, build, machine.get("cpu", "CPU model not recorded"))
 
 
 def machine_of(saved: Saved, name: str) -> Machine:
@@ -25,10 +47,12 @@ def machine_of(saved: Saved, name: str) -> Machine:
 
 
 def caption(saved: Saved, name: str) -> str:
-    """In the latest run's environment, name only kiel and the packages whose version has changed."""
+    """In the latest run's environment, name only kiel, and the CPU and the packages if they have changed."""
     own = machine_of(saved, name)
     latest = saved["machine"]
-    if dict(own, date=latest["date"], kiel=latest["kiel"], others=latest["others"]) != latest:
+    if any(own.get(key) != latest.get(key) for key in ("python", "build", "records", "kafka", "cores")):
         return "Measured on %s with %s." % (own["date"], about(own))
     changed = ["%s %s" % item for item in own["others"].items() if item not in latest["others"].items()]
+    if own.get("cpu") != latest.get("cpu"):
+        changed.append("on " + own.get("cpu", "an unrecorded CPU model"))
     return "Measured on %s with %s." % (own["date"], ", ".join(["kiel " + own["kiel"], *changed]))

@@ -8,14 +8,16 @@ import sys
 import traceback
 from concurrent import futures
 
-from benchmarks import data, live_producer
-from benchmarks.scenarios import CLIENTS, JOB, KIEL, NEEDS_WARM_BROKER, PURE
+from benchmarks import benchmark_broker, data, live_producer, python313
+from benchmarks.scenarios import CLIENTS, CLUSTER_2000, JOB, KIEL, NEEDS_WARM_BROKER, PURE
 from tests.support import admin
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 # A measurement that takes longer is stopped, and has no result.
 LIMIT_SECONDS, SUITE_LIMIT_SECONDS = 60, 1800
 SMOKE_SECONDS, SMOKE_RECORDS = 0.05, 30000
+# Three new JVMs compile for longer than one, and share the cores with the client.
+CLUSTER_WARM_UP_SECONDS = 30
 # Room for batches of 10,000 records. With indexes of the usual 10 MiB a thousand partitions take minutes to fill.
 CONFIG = {"max.message.bytes": 10 * 1024 * 1024, "segment.index.bytes": 64 * 1024}
 
@@ -28,6 +30,7 @@ class Runner:
     ``results`` is {scenario: {client: [result of each round]}}, and ``suites`` is {name: result or None}. ``failures``
     lists the (scenario, client) without a result; they are not repeated. ``is_broken`` means that kiel raised an error
     in a scenario. A slow machine causes the other failures too: timeouts, and suites that cannot sustain their load.
+    ``machines`` is {scenario: machine} for those that ran on another Python.
     """
 
     def __init__(self, broker, seconds, most=None, smoke=False, zookeeper=None):
@@ -37,6 +40,23 @@ class Runner:
         self._brokers = "127.0.0.1:%d" % self._port
         self._zookeeper = zookeeper
         self._there = set(admin.topics_of(self._port))
+        self.machines = {}
+        self._cluster = self._python313 = None
+
+    @contextlib.contextmanager
+    def cluster(self, scenarios):
+        """Provide what these replicated scenarios require: three warm brokers, and possibly Python 3.13."""
+        with contextlib.ExitStack() as stack:
+            on_python313 = [each.name for each in scenarios if each.job.get("python313")]
+            if on_python313:
+                self._python313 = stack.enter_context(python313.prepared())
+                self.machines = dict.fromkeys(on_python313, self._python313.machine)
+            self._cluster = stack.enter_context(benchmark_broker.start_cluster(CLUSTER_2000.data.partitions))
+            if not self._smoke:
+                job = dict(self._job(CLUSTER_2000), seconds=CLUSTER_WARM_UP_SECONDS)
+                with _live_traffic(job):
+                    self._measure(CLUSTER_2000, KIEL, job)
+            yield
 
     def run(self, scenario, wanted, number):
         """Run round `number` of a scenario with those of its clients that are `wanted`."""
@@ -54,9 +74,7 @@ class Runner:
             traceback.print_exc()
             self.failures += [(scenario.name, client) for client in clients]
             return
-        with contextlib.ExitStack() as load:
-            if job["live_rate"]:
-                load.enter_context(live_producer.running(self._brokers, job["topics"][0], job["live_rate"]))
+        with _live_traffic(job):
             self._take_turns(scenario, clients, job, number)
 
     def _take_turns(self, scenario, clients, job, number):
@@ -85,8 +103,12 @@ class Runner:
         job = {**JOB, "seconds": self._seconds, **scenario.job}
         if self._smoke:
             job.update(seconds=SMOKE_SECONDS, warm_up=0)
+        if job["replicated"]:
+            brokers, topics = self._cluster, [benchmark_broker.REPLICATED_TOPIC]
+        else:
+            brokers, topics = "127.0.0.1:%d" % self._broker.ports[job["link"]], self._topics(shape)
         return dict(
-            job, brokers="127.0.0.1:%d" % self._broker.ports[job["link"]], topics=self._topics(shape),
+            job, brokers=brokers, topics=topics,
             ca_file=self._broker.ca_file if job["link"] == "tls" else None, partitions=shape.partitions,
             total=shape.records or sys.maxsize, zookeeper=self._zookeeper,
         )  # fmt: skip
@@ -119,6 +141,9 @@ class Runner:
         client = CLIENTS[name]
         arguments = ["benchmarks.measure", json.dumps(dict(job, **client.job))]
         try:
+            if job["python313"]:
+                python = self._python313
+                return _run_module(arguments, client.environment, LIMIT_SECONDS, python.executable, python.directory)
             return _run_module(arguments, client.environment, LIMIT_SECONDS)
         except (subprocess.SubprocessError, ValueError) as error:
             print(error, file=sys.stderr)
@@ -128,10 +153,17 @@ class Runner:
             return None
 
 
-def _run_module(arguments, variables, seconds):
-    """Return the JSON on the last line of a module's output."""
-    command, environment = [sys.executable, "-m"] + arguments, dict(os.environ, **variables)
+def _live_traffic(job):
+    """Return a context manager that runs the job's live producer, if it has one."""
+    if not job["live_rate"]:
+        return contextlib.nullcontext()
+    return live_producer.running(job["brokers"], job["topics"][0], job["live_rate"])
+
+
+def _run_module(arguments, variables, seconds, python=sys.executable, directory=ROOT):
+    """Return the JSON on the last line of a module's output. The module imports the kiel in `directory`."""
+    command, environment = [python, "-m"] + arguments, dict(os.environ, PYTHONPATH=ROOT, **variables)
     # What was imported once is compiled, as it is for users.
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    out = subprocess.check_output(command, cwd=ROOT, env=environment, timeout=seconds)
+    out = subprocess.check_output(command, cwd=directory, env=environment, timeout=seconds)
     return json.loads(out.strip().rpartition(b"\n")[2])

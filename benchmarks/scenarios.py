@@ -20,6 +20,7 @@ The job that a process gets (benchmarks/measure.py) is made of JOB, the client's
 - ``live_rate``: the records per second that another process produces; ``settings``: for kiel's live or idle consumer
 - ``yields``: whether aiokafka's consume loop yields to the event loop after each batch
 - ``until_closed``: whether kiel's consume loop is ``consume_until_closed()``
+- ``replicated``: whether it runs on three brokers; ``python313``: whether the clients run on Python 3.13
 """
 import collections
 
@@ -60,7 +61,7 @@ JOB = {
     "value": "x" * 100, "handler_ms": 0, "at_once": 1000, "warm_up": 0.15, "grouped": False,
     "transactional_id": "benchmark", "transaction_size": None, "link": "plain", "json": False, "sampled": False,
     "idempotent": False, "isolation_level": "read_uncommitted", "package": "benchmarks.clients", "yields": False,
-    "live_rate": None, "settings": {}, "until_closed": False,
+    "live_rate": None, "settings": {}, "until_closed": False, "replicated": False, "python313": False,
 }  # fmt: skip
 
 
@@ -122,7 +123,19 @@ def _live(rate):
 def _until_closed(name, title, scenario, **changes):
     """The scenario with consume_until_closed() in place of kiel's hand-written loop."""
     job = dict(scenario.job, until_closed=True, **changes)
-    return Scenario("until-closed-" + name, title, scenario.data, (KIEL, AIOKAFKA), job)
+    return Scenario(name, title, scenario.data, (KIEL, AIOKAFKA), job)
+
+
+def _replicated(rate, **changes):
+    """Live traffic on three brokers."""
+    job = dict(_live(rate).job, replicated=True, **changes)
+    clients = (KIEL, AIOKAFKA, CONFLUENT, FETCH_INTERVAL, MIN_BYTES)
+    return Scenario("cluster-%d" % rate, "Three brokers, {:,} records/s".format(rate), LIVE_ORDERS, clients, job)
+
+
+def _on_python313(scenario):
+    title = scenario.title + ", consume_until_closed()"
+    return _until_closed(scenario.name + "-python313", title, scenario, python313=True)
 
 
 def _service():
@@ -196,18 +209,28 @@ def _others():
 
 
 SERVICE, BULK = list(_service()), list(_consuming()) + list(_producing())
-CONSUME_LOOPS = [GROUPED_LOOP, MANAGED_LOOP, _until_closed("backlog", "consume_until_closed()", GROUPED_LOOP)]
+CONSUME_LOOPS = [
+    GROUPED_LOOP,
+    MANAGED_LOOP,
+    _until_closed("until-closed-backlog", "consume_until_closed()", GROUPED_LOOP),
+]
 LIVE_500, LIVE_5000 = _live(500), _live(5000)
 LIVE = [
     LIVE_500,
     LIVE_5000,
-    _until_closed("live-500", "500 records/s, consume_until_closed()", LIVE_500),
+    _until_closed("until-closed-live-500", "500 records/s, consume_until_closed()", LIVE_500),
     # In a run of two seconds, a single 20 ms stall of the machine decides the p99.
-    _until_closed("live-5000", "5,000 records/s, consume_until_closed()", LIVE_5000, seconds=20),
+    _until_closed("until-closed-live-5000", "5,000 records/s, consume_until_closed()", LIVE_5000, seconds=20),
 ]
+# A run of two seconds would have only 20 records, and usually none of the peers' commits.
+CLUSTER_10 = _replicated(10, seconds=5)
+CLUSTER_200, CLUSTER_2000 = _replicated(200), _replicated(2000)
+CLUSTER = [CLUSTER_10, CLUSTER_200, CLUSTER_2000]
+CLUSTER_PYTHON313 = [_on_python313(CLUSTER_200), _on_python313(CLUSTER_2000)]
 # The README's scenarios come first, because a time limit skips the end of the last round.
 SCENARIOS = collections.OrderedDict(
-    (scenario.name, scenario) for scenario in CONSUME_LOOPS + [WEB] + LIVE + SERVICE + BULK + list(_others())
+    (scenario.name, scenario)
+    for scenario in CLUSTER + CLUSTER_PYTHON313 + CONSUME_LOOPS + [WEB] + LIVE + SERVICE + BULK + list(_others())
 )
 # These are the first to use some of the broker's code. A discarded run lets its JIT compiler catch up.
 NEEDS_WARM_BROKER = (
