@@ -113,14 +113,14 @@ class StartingPartitions(object):
         try:
             if self.running_commit is not None:
                 yield self.running_commit
-            self._assignment.fetcher.changes += 1
+            self._assignment.fetcher.note_change()
             yield self._assignment.overrides.call("determine_offsets", topic, start)
         except Exception:  # the override may raise anything
             self.queue(topic, readers)
             raise
         finally:
             del self.steps[topic]
-            self._assignment.fetcher.changes += 1
+            self._assignment.fetcher.note_change()
         if not self._consumer.closing:
             started = sorted(self.live(readers), key=lambda reader: reader.partition)
             self.release(started)

@@ -186,6 +186,31 @@ def test_offsets_follow_deliveries_while_another_topic_starts():
 
 
 @on_loop()
+def test_offsets_are_rebuilt_when_determine_offsets_begins_and_ends():
+    """An assignment of -1 is ignored, so it must not outlast the copy of ``offsets`` that received it."""
+    seen = []
+
+    def determine_offsets(self, topic, start=None):
+        if topic == "u":
+            return Future()  # While any call runs, all readers of `offsets` share one copy.
+        seen.append(dict(self.offsets["t"]))
+        self.offsets["t"][0] = -1
+        raise IOError("down")
+
+    with scripted_group(1) as cluster:
+        consumer = yield custom_consumer(cluster, determine_offsets=determine_offsets)
+        starting = failure(consumer.consume("u"))
+        yield until(lambda: consumer._assignment.starting.steps)
+        for _ in range(2):
+            assert isinstance((yield failure(consumer.consume("t", timeout_ms=10000))), IOError)
+            assert consumer.offsets["t"] == {}
+            consumer.offsets["t"][1] = -1
+        assert seen == [{}, {}]
+        yield consumer.close()
+        assert isinstance((yield starting), exc.ClosedError)
+
+
+@on_loop()
 def test_deserializer_attribute_can_be_reassigned_after_connect():
     with scripted_group(1) as cluster:
         consumer = yield custom_consumer(cluster, deserializer=None)
