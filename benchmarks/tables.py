@@ -53,7 +53,7 @@ HEADLINES = {
     ("loop", "Consume in a web server (event-loop lag, p99)"): (
         "p99 event-loop lag while a web server consumes a backlog (ms)"
     ),
-    ("yield-grouped", "GroupedConsumer (CPU µs/record)"): "CPU time per record in a JSON backlog (µs)",
+    ("service-batches", "Consume batches"): "CPU time per record in a JSON backlog (µs)",
     ("live-500", "500 records/s (CPU µs/record)"): "CPU time per record, caught up at 500 records/s (µs)",
     ("broker_faults", "Dead host, longest wait (s)"): "Longest `produce()` when a broker's host dies (s)",
 }

@@ -8,8 +8,11 @@ import sysconfig
 
 import pytest
 
-from benchmarks import goals, python_build, report, runner
+from benchmarks import goals, provenance, python313, python_build, report, runner
 from benchmarks.__main__ import main
+from benchmarks.benchmark_broker import BenchmarkBroker
+from benchmarks.figures import RUN_SECONDS
+from benchmarks.instructions.builds import BenchmarkError
 from benchmarks.rows import FEW_RUNS, MISSED_RATE, SHORT_RUNS
 from benchmarks.scenarios import SCENARIOS
 from benchmarks.suites import python27
@@ -74,6 +77,35 @@ def test_live_traffic_rows_are_published(kafka, tmpdir):
     assert all(saved["results"]["live-500"].values())
     tables = "".join(rst(saved))
     assert tables.count("500 records/s (p99 ms)") == 2 and "Offset records" in tables
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_cluster_scenarios_run_on_their_python(kafka, tmpdir):
+    if not shutil.which(python313.PYTHON) or subprocess.call([python313.PYTHON, "--version"]):
+        needs.missing("Python 3.13 was not found; set KIEL_PYTHON313")
+    path = str(tmpdir.join("results.json"))
+    options = ["--smoke", "--only", "cluster-200,cluster-200-python313", "--save", path, "--port", str(kafka.port(1))]
+    assert main(options) == 0
+    saved = report.load(path)
+    assert all(saved["results"]["cluster-200"].values()) and all(saved["results"]["cluster-200-python313"].values())
+    assert provenance.machine_of(saved, "cluster-200") == saved["machine"]
+    own = provenance.machine_of(saved, "cluster-200-python313")
+    assert own["python"].startswith("3.13.") and own["records"] == "compiled"
+
+
+def test_missing_python313_is_reported_with_advice(tmpdir, monkeypatch):
+    monkeypatch.setattr(python313, "PYTHON", str(tmpdir.join("missing")))
+    with pytest.raises(BenchmarkError, match="set KIEL_PYTHON313"), python313.prepared():
+        pass
+
+
+def test_default_run_is_as_long_as_the_published_ones(monkeypatch):
+    monkeypatch.setattr(runner.admin, "topics_of", lambda port: ["bench-6-0-100-1000-None-1-0-True-False-0"])
+    name = "until-closed-live-5000"
+    job = runner.Runner(BenchmarkBroker({"plain": 1}), RUN_SECONDS)._job(SCENARIOS[name])
+    saved = report.load(os.path.join(os.path.dirname(report.__file__), "results.json"))
+    assert {round(run["seconds"]) for run in saved["results"][name]["kiel"]} == {job["seconds"]} == {20}
 
 
 @pytest.mark.release
@@ -160,7 +192,8 @@ def test_publish_rewrites_the_readme_figures(tmpdir):
 def test_tie_is_published_only_if_the_rounds_disagree(tmpdir):
     mixed = {"kiel": measured(100), "aiokafka": measured(100)[::-1]}
     overlapping = {"kiel": measured(110), "aiokafka": measured(100)}
-    text, tables = publish(tmpdir, (MACHINE, {"yield-grouped": mixed, "yield-managed": overlapping}))
+    results = {"yield-grouped": mixed, "yield-managed": overlapping, "service-batches": mixed}
+    text, tables = publish(tmpdir, (MACHINE, results))
     assert "GroupedConsumer (records/s) 100 100 1.000 (0.83–1.2), tie Managed" in tables
     assert "ManagedConsumer (records/s) 110 100 1.1 (1.1–1.1) Grouped" in tables
     assert "| 10,000 | 10,000 (tie) |" in text
@@ -277,6 +310,12 @@ def test_each_table_states_its_version_once(tmpdir):
 def test_older_rows_name_the_packages_that_have_changed(tmpdir):
     _, tables = publish(tmpdir, (MACHINE, RESULTS), (dict(MACHINE, others={"aiokafka": "0.15.0"}), {}))
     assert "= Measured on 2026-12-01 with kiel 1.0, aiokafka 0.14.0." in tables
+
+
+def test_older_rows_are_not_attributed_to_a_later_cpu(tmpdir):
+    _, tables = publish(tmpdir, (MACHINE, RESULTS), (dict(MACHINE, cpu="Z80"), {}))
+    assert "2 cores (Z80)." in tables
+    assert "= Measured on 2026-12-01 with kiel 1.0, on an unrecorded CPU model." in tables
 
 
 def test_older_rows_are_not_attributed_to_a_later_run(tmpdir):
