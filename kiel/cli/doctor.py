@@ -14,7 +14,8 @@ from kiel.sasl import oauth
 
 DESCRIPTION = """\
 Check connectivity to the bootstrap brokers, then to every broker that the cluster advertises. Then look up a group
-coordinator, and with --zookeeper check each ZooKeeper server. The exit status is 1 if a check fails, otherwise 0."""
+coordinator, check the in-sync replicas of __consumer_offsets, and with --zookeeper check each ZooKeeper server. The
+exit status is 1 if a check fails, otherwise 0."""
 
 
 def add_to(commands):

@@ -43,7 +43,7 @@ def conclusion(document):
     if coordinator:
         parts.append(_coordinator_lines(coordinator))
     if not failed and coordinator.get("ok") is False:
-        parts.append(["All brokers are reachable, but consumer groups cannot work without a coordinator."])
+        parts.append(["All brokers are reachable, but consumer groups cannot work without a usable coordinator."])
     elif not failed:
         stopped = "Kafka does not advertise stopped brokers; see `kiel topics describe --under-replicated-partitions`."
         parts.append([stopped, "All brokers are usable."])
@@ -60,7 +60,10 @@ def conclusion(document):
 def _coordinator_lines(finding):
     # type: (Dict[str, Any]) -> List[str]
     if finding["ok"]:
-        return ["A group coordinator is available (broker %(broker)d)." % finding]
+        lines = ["A group coordinator is available (broker %(broker)d)." % finding]
+        return lines + ["  " + finding["advice"]] if "advice" in finding else lines
+    if "broker" in finding:
+        return ["The group coordinator cannot store offsets: %s" % finding["problem"], "  " + finding["advice"]]
     outcome = "was not checked" if finding["ok"] is None else "lookup failed"
     return ["The group coordinator %s: %s" % (outcome, finding["problem"]), "  " + finding["advice"]]
 

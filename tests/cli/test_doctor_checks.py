@@ -73,3 +73,35 @@ def test_invalid_zookeeper_options_are_not_quoted(kiel_cluster, kiel_cli, ini, r
     status, out, err = kiel_cli(kiel_cluster, "doctor")
     assert status == 1 and message in err
     assert PASSWORD not in out + err
+
+
+@pytest.mark.parametrize(
+    "replication, min_isr, stopped, fetch_version, is_ok",
+    [
+        (2, 2, False, 16, True),
+        (2, 2, True, 16, False),
+        (1, 2, False, 15, False),
+        # Since Kafka 3.7, a partition's replicas are always enough.
+        (1, 2, False, 16, True),
+    ],
+)
+@on_loop()
+def test_offsets_topic_needs_enough_in_sync_replicas(replication, min_isr, stopped, fetch_version, is_ok):
+    with EmbeddedCluster(2, threaded=False) as cluster:
+        cluster.create_topic("__consumer_offsets", 2, replication, {"min.insync.replicas": min_isr})
+        cluster.set_coordinator("group", "kiel-doctor", 1)
+        cluster.set_api_versions("fetch", 4, fetch_version)
+        if stopped:
+            cluster.broker_down(2)
+        document, text = yield doctor(cluster.brokers[:1])
+    assert document["ok"] == is_ok
+    problem = "2 of 2 partitions of __consumer_offsets have fewer in-sync replicas than its min.insync.replicas (2)"
+    assert (problem in text) != is_ok
+
+
+@on_loop()
+def test_broker_without_describe_configs_gets_advice_instead_of_the_replica_check():
+    with EmbeddedCluster(threaded=False) as cluster:
+        cluster.set_api_versions("describe_configs", None, None)
+        document, text = yield doctor(cluster.brokers)
+    assert document["ok"] and "does not report min.insync.replicas" in text
