@@ -64,13 +64,14 @@ def connect(host, port, settings, alive, addresses=None):
             raise failure
         if probe is _ask_only:
             break
-    if addresses.tell_versions:
+    if addresses.tell_versions or connection.is_listener_working:
         raise failure
     if settings.sasl is not None:
         hint = "SASL requires Kafka 0.10 or later"
     else:
         hint = "the listener may require " + ("TLS" if settings.ssl is None else "a client certificate")
     reason = "%s; %s, or this is not a Kafka port" % (failure.reason, hint)
+    reason += ", or this host has reached the broker's max.connections.per.ip"
     if settings.sasl is None and settings.broker_version is not None:
         reason += ". If the broker is up and runs Kafka 0.10 or later, remove broker_version"
     raise BrokerConnectionError(connection.address, "handshake", reason)
@@ -141,6 +142,7 @@ def _open(host, port, settings, alive, probe, deadline, addresses, silent):
 
 def _begin(host, port, settings, alive):
     connection = Connection(host, port, settings)
+    connection.siblings = alive
     connection.on_fail.append(alive.discard)
     alive.add(connection)
     return connection
