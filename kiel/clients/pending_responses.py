@@ -147,11 +147,13 @@ class PendingResponse(object):
     def set_result(self, response):
         # type: (Optional[Response]) -> None
         self._record_latency(None)
+        cluster = self._dispatch.client.cluster
+        if cluster.disconnects.streaks:
+            cluster.disconnects.succeeded(str(self.request.api), self.broker_id)
         result = None
         if response is not None:
             response.broker_id = self.broker_id
             try:
-                cluster = self._dispatch.client.cluster
                 throttle_ms = getattr(response, "throttle_time_ms", 0)
                 if throttle_ms > 0:
                     cluster._throttles.observe(self.broker_id, str(response.api), throttle_ms)  # noqa: SLF001
@@ -193,6 +195,7 @@ class PendingResponse(object):
     def set_exception(self, error):
         # type: (BaseException) -> None
         self._record_latency(error)
+        self._dispatch.client.cluster.disconnects.failed(str(self.request.api), self.broker_id, error, self._started_at)
         if isinstance(error, (BrokerConnectionError, ProtocolError)):
             self._dispatch.client.heal_cluster = True
         elif not isinstance(error, KielError):
