@@ -176,6 +176,7 @@ def logbook(request):
         # On a busy machine, a real broker can take more than five seconds to load a coordinator or elect a leader.
         book.allow(" has been refused for ")
         book.allow("requests have waited 5 s")
+        book.allow("offset commits have had no response")
         # A real ZooKeeper can be as slow.
         book.allow("cannot connect to ZooKeeper at")
         book.allow("cannot confirm its session in time")

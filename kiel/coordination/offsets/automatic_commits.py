@@ -4,6 +4,7 @@ from tornado import gen
 
 from kiel import clock, futures, loop_affinity
 from kiel.coordination.offsets import log
+from kiel.coordination.offsets.commit_sender import OVERTAKEN
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Mapping  # noqa: F401
@@ -91,9 +92,13 @@ class AutomaticCommits(object):
             starting = self._group.assignment.starting
             while is_overridden and starting.steps and not self._group.client.closing:
                 yield starting.next_step_end()
+            waiting = self._commits.uncommitted()
             sent, tenures = self._commits.take(clock.now(), is_last)
+            sender.log_unsent(waiting, [tp for tp in waiting if not self._commits.is_left(tp)], OVERTAKEN)
             if sent and is_overridden:
-                self._settle(sent, tenures, (yield step.run(sent)))
+                results = yield step.run(sent)
+                sender.log_outcomes(sent, {tp: error or "commit_offsets() returned" for tp, error in results.items()})
+                self._settle(sent, tenures, results)
             elif sent:
                 numbers = self._commits.automatic_numbers(sent)
                 self._settle(sent, tenures, (yield sender.send(sent, self._offsets.metadata.default, numbers)))

@@ -19,18 +19,23 @@ This module then delays, omits or fails a commit if:
 12. The coordinator is unknown or unreachable (``OffsetRequests``).
 13. While a GroupedConsumer connected to the coordinator, ZooKeeper stopped responding or a partition was revoked
     (``send_when_connected``).
+
+A DEBUG line gives the outcome of each commit, or the reason why it was not sent.
 """
+
+import logging
 
 from tornado import gen, locks
 
 from kiel import clock, futures
-from kiel.coordination.offsets import LANE
+from kiel.coordination.offsets import LANE, log
+from kiel.coordination.offsets.commit_outage import CommitOutage
 from kiel.coordination.shared_backoff import SharedBackoff
-from kiel.exc import BrokerError, CommitFailedError, DeadlineError, KielError
+from kiel.exc import BrokerError, CommitFailedError, DeadlineError, KielError, text_of
 from kiel.stored_errors import reset_traceback
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Collection, Dict, Mapping, Optional  # noqa: F401
+    from typing import Any, Callable, Collection, Dict, Iterable, List, Mapping, Optional  # noqa: F401
 
     from tornado.concurrent import Future  # noqa: F401
 
@@ -40,6 +45,10 @@ if False:  # Python 2.7 has no typing module.
     from kiel.type_aliases import TP  # noqa: F401
 
 UNCONFIRMED = "cannot commit until ZooKeeper confirms that this member still owns its partitions"
+
+OVERTAKEN = "a commit that was requested later has succeeded"
+
+_WAITING = "group %s: a commit waits for confirmation that this member still owns its partitions"
 
 _LEFT_AT_EXIT = (
     "kiel's exit function has already left the group; import kiel before you call atexit.register(), so that your "
@@ -57,6 +66,24 @@ class CommitSender(object):
         self._commits = offsets.commits
         self.lock = locks.Lock()
         self.backoff = SharedBackoff(group.tasks)
+        self._outage = CommitOutage(group, offsets.commits)
+
+    def log_outcomes(self, offsets, outcomes):
+        # type: (Mapping[TP, int], Mapping[TP, object]) -> None
+        """Log a line per outcome, given {tp: None if it was stored, an error or a text}."""
+        if not log.isEnabledFor(logging.DEBUG):
+            return
+        described = {}  # type: Dict[str, List[str]]
+        for tp in sorted(outcomes):
+            error = outcomes[tp]
+            outcome = "stored" if error is None else text_of(error)
+            described.setdefault(outcome, []).append("%s[%d] at %d" % (tp[0], tp[1], offsets[tp]))
+        for outcome, partitions in sorted(described.items()):
+            log.debug("group %s: commit of %s: %s", self._group.name, ", ".join(partitions), outcome)
+
+    def log_unsent(self, offsets, tps, reason):
+        # type: (Mapping[TP, int], Iterable[TP], str) -> None
+        self.log_outcomes(offsets, dict.fromkeys(tps, "not sent, because " + reason))
 
     def exit_error(self, tps):
         # type: (Collection[TP]) -> Optional[CommitFailedError]
@@ -68,6 +95,7 @@ class CommitSender(object):
         """An automatic commit that failed and backed off instead would meet another loop's blocking batch each time."""
         barrier = None if is_last else self._group.member.commit_barrier()
         while barrier is not None:
+            log.debug(_WAITING, self._group.name)
             yield barrier
             barrier = self._group.member.commit_barrier()
         confirmation = self.session_confirmation()
@@ -82,10 +110,12 @@ class CommitSender(object):
         The caller must check its partitions afterwards. close() may have less than that second, so it retries
         instead, and the caller must not hold a lock that the final commit needs.
         """
-        if self._group.client.closing:
+        if self._group.client.closing or self._group.member.commit_generation is not None:
             return None
-        member = self._group.member
-        return member.news_to_come() if member.commit_generation is None else None
+        confirmation = self._group.member.news_to_come()
+        if confirmation is not None:
+            log.debug(_WAITING, self._group.name)
+        return confirmation
 
     def sendable(self, offsets, tenures, numbers, last_results):
         # type: (Dict[TP, int], Mapping[TP, int], Mapping[TP, int], Results) -> Dict[TP, int]
@@ -94,24 +124,33 @@ class CommitSender(object):
         deleted = {topic for topic, _ in offsets if group.assignment.vanished(topic) is not None}
         # If kiel only logs a topic's deletion, a commit does not raise it either.
         omitted = {topic for topic in deleted if not group.raises_deletion(topic)}
+        self.log_unsent(offsets, [tp for tp in offsets if tp[0] in omitted], "the topic was deleted")
         tps = [tp for tp in offsets if tp[0] not in omitted]
         for topic in sorted({tp[0] for tp in tps if last_results.get(tp) is not None}):
             deletion = group.assignment.vanished(topic)
             if deletion is not None:
+                self.log_unsent(offsets, tps, "topic %s was deleted" % topic)
                 raise reset_traceback(deletion)
         gone = {tp for tp in tps if not self._commits.stands(tp, tenures)}
         if gone:
+            self.log_unsent(offsets, tps, "a partition was revoked or lost")
             # This caller's turn sends no request, and the others may have lost their partitions too.
             self.backoff.wake_all()
             raise CommitFailedError(group.name, gone)
-        return {tp: offsets[tp] for tp in tps if not self._commits.is_overtaken(tp, numbers[tp])}
+        overtaken = {tp for tp in tps if self._commits.is_overtaken(tp, numbers[tp])}
+        self.log_unsent(offsets, overtaken, OVERTAKEN)
+        return {tp: offsets[tp] for tp in tps if tp not in overtaken}
 
     def send(self, offsets, metadata, numbers):
         # type: (Mapping[TP, int], Any, Mapping[TP, int]) -> Any
         """Make one attempt for offsets whose commits have these `numbers`. Return {tp: None, or the KielError}."""
         tenures = self._commits.tenures(offsets)
         commits = self._commits.begin_attempt(self._offsets.metadata.attach(offsets, metadata), numbers)
+        replaced = [tp for tp in offsets if commits[tp].offset != offsets[tp]]
+        self.log_unsent(offsets, replaced, "a later commit is in doubt, and is sent in its place")
+        self._outage.attempt_began(tenures)
         results = yield self._send_with_fallbacks(commits)
+        self._outage.attempt_ended(results)
         self._commits.end_attempt(results, numbers)
         self._commits.note_outcome(clock.now(), tenures, results)
         raise gen.Return(results)
@@ -137,7 +176,9 @@ class CommitSender(object):
         tenures = self._commits.tenures(commits)
         sent = commits
         while sent:
-            results.update((yield self._send_once(sent)))
+            outcomes = yield self._send_once(sent)
+            self.log_outcomes({tp: each.offset for tp, each in sent.items()}, outcomes)
+            results.update(outcomes)
             fallbacks = {tp: self._offsets.metadata.fallback(sent[tp], results[tp]) for tp in sent}
             sent = {tp: each for tp, each in fallbacks.items() if each and self._commits.stands(tp, tenures)}
         for tp, error in results.items():

@@ -6,6 +6,7 @@ has the number of its acknowledgement, however late it is sent, so it never repl
 
 import collections
 
+from kiel.exc import BrokerError
 from kiel.groups import verdict
 from kiel.protocol import errors
 
@@ -41,6 +42,11 @@ class PartitionCommit(object):
     stored = None  # type: Optional[Committed]  # what the coordinator has last confirmed or returned
     refusal = None  # type: Optional[KielError]  # the non-retriable error of its automatic commits
     failing = None  # type: Optional[Tuple[float, KielError]]  # since when its commits fail, and the latest error
+
+    @property
+    def is_unanswered(self):
+        # type: () -> bool
+        return self.failing is not None and is_passing(self.failing[1])
 
 
 _NOT_HELD = PartitionCommit()  # only for reading
@@ -313,6 +319,18 @@ class Commits(object):
             elif not is_passing(error):
                 since, _ = partition.failing or (now, None)
                 partition.failing = since, error
+            elif isinstance(error, BrokerError) and partition.is_unanswered:
+                # The coordinator responds again, and the RefusalTracker reports its retriable errors.
+                partition.failing = None
+
+    def note_unanswered(self, since, tenures, error):
+        # type: (float, Mapping[TP, int], KielError) -> None
+        """Commits have had no response since that time. A non-retriable error remains, because it says more."""
+        for tp in [tp for tp in tenures if self.stands(tp, tenures)]:
+            partition = self._partitions[tp]
+            if partition.failing is None or partition.is_unanswered:
+                first, _ = partition.failing or (since, None)
+                partition.failing = first, error
 
     def note_stored(self, tp, committed):
         # type: (TP, Committed) -> None

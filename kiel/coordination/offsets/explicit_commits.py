@@ -42,6 +42,7 @@ class ExplicitCommits(object):
         """
         error = self._sender.exit_error(offsets)
         if error is not None:
+            self._sender.log_outcomes(offsets, dict.fromkeys(offsets, error))
             raise error
         committing = self._commit_with_retries(dict(offsets), metadata, seconds, done, is_automatic)
         self._running[committing] = offsets
@@ -70,6 +71,7 @@ class ExplicitCommits(object):
                 try:
                     yield futures.within(began + seconds - clock.now(), confirmation)
                 except gen.TimeoutError:
+                    self._sender.log_unsent(offsets, offsets, "ZooKeeper has not confirmed the session in time")
                     raise timed_out(operation, began, DeadlineError(UNCONFIRMED))
             yield self._sender.lock.acquire()
             try:

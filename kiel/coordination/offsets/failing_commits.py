@@ -1,37 +1,40 @@
-"""Reports the partitions whose commits keep failing with a non-retriable error.
+"""Reports the partitions whose commits keep failing with a non-retriable error, or get no response.
 
-The RefusalTracker covers retriable errors, and forgets an operation that is no longer attempted. After a non-retriable
-error, the next attempt may come only with the next record, and the offset remains uncommitted until then.
+The RefusalTracker covers a broker's retriable errors, and forgets an operation that is no longer attempted. After a
+non-retriable error, the next attempt may come only with the next record, and the offset remains uncommitted until then.
 """
 
 import collections
 
 from kiel import clock
 from kiel.cluster.remedies import remedy
-from kiel.exc import BrokerError, error_name, text_of
+from kiel.coordination.offsets.commits import is_passing
+from kiel.exc import BrokerConnectionError, BrokerError, error_name, text_of
 from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol import errors
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Mapping, Tuple  # noqa: F401
+    from typing import Any, Dict, List  # noqa: F401
 
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.exc import KielError  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
 
-def report(group, failing):
-    # type: (str, Mapping[TP, Tuple[float, KielError]]) -> List[Dict[str, Any]]
-    """Return an entry of ``health()["refused"]`` per topic, given {tp: (time of the first failure, last error)}."""
+def report(group):
+    # type: (GroupContext) -> List[Dict[str, Any]]
+    """Return an entry of ``health()["refused"]`` per topic."""
+    failing = group.offsets.commits.failing()
     now = clock.now()
     overdue = collections.defaultdict(list)
-    for (topic, partition), (since, _) in failing.items():
-        if now - since >= WARN_AFTER_SECONDS:
+    for (topic, partition), (since, error) in failing.items():
+        if now - since >= WARN_AFTER_SECONDS and not _is_tolerated(group, (topic, partition), error):
             overdue[topic].append((since, partition))
     entries = []
     for topic, partitions in sorted(overdue.items()):
         _, oldest = min(partitions)
         since, error = failing[topic, oldest]
-        resource = "group %s, topic %s" % (group, topic)
+        resource = "group %s, topic %s" % (group.name, topic)
         entries.append(
             {
                 "request": "OffsetCommit",
@@ -45,9 +48,21 @@ def report(group, failing):
     return entries
 
 
+def _is_tolerated(group, tp, error):
+    # type: (GroupContext, TP, KielError) -> bool
+    """A pattern may match a topic that was never meant for this group. Only its start position is uncommitted."""
+    if error_name(error) != "TOPIC_AUTHORIZATION_FAILED" or not group.subscription.is_open:
+        return False
+    reader = group.assignment.reader(tp)
+    has_delivered = reader is not None and reader.progress.taken_records
+    return not has_delivered and tp[0] not in group.used.read_at
+
+
 def _remedy(resource, error):
     # type: (str, KielError) -> str
     """Prefer the advice that kiel has put into the error's message."""
+    if isinstance(error, BrokerConnectionError) and is_passing(error):
+        return "Check the group's coordinator and the network: %s" % text_of(error)
     if not isinstance(error, BrokerError):
         return text_of(error)
     if error.text and error.text != errors.lookup(error.code).text:

@@ -1,0 +1,83 @@
+"""Warns once when offset commits get no response from the coordinator."""
+
+from kiel import clock
+from kiel.cluster.refusal_tracker import ABANDONED_SECONDS, COUNTED_PAUSE_SECONDS
+from kiel.coordination.offsets import log
+from kiel.coordination.offsets.commits import is_passing
+from kiel.exc import BrokerConnectionError, BrokerError, RequestTimeoutError
+from kiel.log_once import WARN_AFTER_SECONDS
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Dict, Mapping, Optional  # noqa: F401
+
+    from kiel.connection import Connection  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.offsets.commits import Commits, Results  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+UNANSWERED = (
+    "group %s: offset commits have had no response from the coordinator, broker %d, for %d s, so a restart or "
+    "rebalance would redeliver records; check that broker and the network. Retrying: %s"
+)
+
+
+class CommitOutage(object):
+    """Counts the time between the signs of an outage: failed attempts, and the SilenceMonitor's reports.
+
+    It has no timer, which would mistake a blocked event loop for a silent coordinator.
+    """
+
+    def __init__(self, group, commits):
+        # type: (GroupContext, Commits) -> None
+        self._group = group
+        self._commits = commits
+        self._broker_id = None  # type: Optional[int]  # of the commit in flight
+        self._tenures = {}  # type: Mapping[TP, int]
+        self._seconds = 0.0
+        self._counted_at = float("-inf")
+        self._has_warned = False
+        group.client.cluster.on_silence.append(self._on_silence)
+
+    def attempt_began(self, tenures):
+        # type: (Mapping[TP, int]) -> None
+        self._broker_id = self._group.member.coordinator_id
+        self._tenures = tenures
+        now = clock.now()
+        if now - self._counted_at > ABANDONED_SECONDS:
+            self._seconds = 0.0
+        if not self._seconds:
+            self._counted_at = now
+
+    def attempt_ended(self, results):
+        # type: (Results) -> None
+        # Without a response, every partition has the same result.
+        result = next(iter(results.values()))
+        if result is None or isinstance(result, BrokerError):
+            self._seconds = 0.0
+        elif isinstance(result, BrokerConnectionError) and is_passing(result):
+            self._count(result)
+        if self._has_warned and None in results.values():
+            self._has_warned = False
+            log.info("group %s: offset commits succeed again", self._group.name)
+        self._broker_id = None
+
+    def _on_silence(self, silent):
+        # type: (Dict[int, Connection]) -> None
+        if self._broker_id is not None and self._broker_id in silent:
+            self._count(RequestTimeoutError(silent[self._broker_id].address, "read", "the broker does not respond"))
+
+    def _count(self, error):
+        # type: (BrokerConnectionError) -> None
+        if self._broker_id is None:
+            # No request was sent. A failing coordinator lookup has its own warning.
+            return
+        now = clock.now()
+        self._seconds += min(now - self._counted_at, COUNTED_PAUSE_SECONDS)
+        self._counted_at = now
+        if self._seconds < WARN_AFTER_SECONDS:
+            return
+        self._commits.note_unanswered(now - self._seconds, self._tenures, error)
+        # process() has its own warning of failing commits.
+        if not self._has_warned and not self._group.is_processing:
+            self._has_warned = True
+            log.warning(UNANSWERED, self._group.name, self._broker_id, self._seconds, error)
