@@ -24,7 +24,7 @@ if False:  # Python 2.7 has no typing module.
 try:
     import orjson
 
-    # Before 3.9.15 a value of very many levels could bring the whole process down (CVE-2024-27454).
+    # Before 3.9.15, a deeply nested value could crash the process (CVE-2024-27454).
     if [int(part) for part in orjson.__version__.split(".")[:2]] < [3, 10]:
         orjson = None
 except ImportError:
@@ -42,12 +42,12 @@ _idle_encoders = []  # type: List[Any]
 _refuse, _quote = _sorting.default, json.encoder.encode_basestring_ascii
 _scan = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 
-# Whole numbers that need more than 64 bits, which orjson makes floats of, have 20 characters or more with their sign.
+# orjson decodes an integer beyond 64 bits as a float. Such an integer has at least 20 characters, including its sign.
 _ZERO_FOR_DIGITS = bytes(bytearray(ord("0") if chr(byte) in "-0123456789" else byte for byte in range(256)))
 _LONG_NUMBER = b"0" * 20
 
-# Up to Python 3.11 json follows fewer levels than the 1,024 that orjson reads: 1,000, less the frames that are called
-# already. A shorter value has no more than 750.
+# orjson decodes 1,024 levels of nesting. Up to Python 3.11, json's limit is 1,000 minus the stack depth. A value
+# below this size has at most 750 levels.
 _MAY_BE_DEEP_BYTES = 1500 if sys.version_info < (3, 12) else sys.maxsize
 
 # The errors of json.loads for invalid input. Python 2.7 has no RecursionError.
@@ -59,7 +59,7 @@ _NOT_FOR_BYTES = (six.text_type,) if six.PY2 else (six.text_type, numbers.Number
 
 _TEXT = six.text_type
 
-# What str() makes of the missing values of NumPy and pandas
+# The results of str() for the missing values of NumPy and pandas
 _MISSING = "nan", "NaT", "<NA>"
 
 
@@ -173,7 +173,7 @@ def to_json(message, warns=False):
 
 def _to_unusual_json(message, warns):
     # type: (Any, bool) -> str
-    """Encode a message that has NaN, or keys that cannot be compared. One that cannot be JSON at all fails again."""
+    """Encode a message that has NaN, or keys that cannot be compared. An unserializable one raises again."""
     try:
         text = _encode(message)
     except TypeError:
@@ -197,7 +197,7 @@ def _sorted_by_text(message):
 
 def read_with_json(value):
     # type: (bytes) -> Any
-    """What ``json.loads`` gives; that itself is only asked about what doesn't begin and end with its JSON, in UTF-8."""
+    """Decode like ``json.loads``, which is called only for whitespace, other encodings and invalid values."""
     # Calling the scanner directly saves 30% of the instructions for a 300-byte value.
     try:
         text = value.decode("utf-8")
@@ -236,13 +236,13 @@ def _decode_by_bom(value):
 
 def read_with_orjson(value):
     # type: (bytes) -> Any
-    """The same by orjson, but for what it refuses or would read in another way."""
+    """Decode with orjson, and fall back to json for a value that orjson rejects or would decode differently."""
     # Searching with ``in`` would cost this function 7% more instructions.
     if not value.translate(_ZERO_FOR_DIGITS).partition(_LONG_NUMBER)[1]:
         try:
             found = orjson.loads(value)
             if len(value) >= _MAY_BE_DEEP_BYTES:
-                # It refuses to write more than 254 levels, and writes faster than anything could count them.
+                # Encoding fails beyond 254 levels of nesting, which is the fastest check of the depth.
                 orjson.dumps(found)
             return found
         except (orjson.JSONDecodeError, orjson.JSONEncodeError):

@@ -278,14 +278,13 @@ def _forgotten_topics(entries):
 
 
 class FetchSession(object):
-    """One side of the fetch session (KIP-227) with a broker; it knows neither sockets nor what a wish is made of.
+    """The client's side of a fetch session (KIP-227) with one broker. It has no I/O.
 
-    ``wishes`` is {(topic, partition): wish}: what the broker fetches, once it has the last request. A session
-    begins with a request that tells all wishes (``begin``); if the broker grants one, each later request tells
-    what has changed (``go_on``), and has the next epoch. After anything that leaves in doubt what the broker
-    knows it has to begin anew (``renew``).
-    ``has_topic_ids`` says whether topics go by their ids in it, or by their names: both can't be mixed (KIP-516).
-    ``topics`` is {topic: how many of its partitions are wished for}.
+    ``wishes`` is {(topic, partition): FetchEntry}: what the broker fetches once it has the latest request. A full
+    request lists all partitions (``begin``). If the broker creates a session, each incremental request lists the
+    changes and has the next epoch (``go_on``). If the broker's state is uncertain, a new session is needed (``renew``).
+    ``has_topic_ids`` is whether the session uses topic ids or names, which cannot be mixed (KIP-516).
+    ``topics`` is {topic: its number of partitions in the session}.
     """
 
     def __init__(self):
@@ -298,26 +297,26 @@ class FetchSession(object):
     @property
     def is_open(self):
         # type: () -> bool
-        """Whether the broker knows the wishes: otherwise all of them have to be told."""
+        """Whether the broker has the session, so that the next request can be incremental."""
         return self.epoch > 0
 
     @property
     def is_new(self):
         # type: () -> bool
-        """Whether the broker has granted it, and has been told nothing since."""
+        """Whether the broker has created the session, and has answered no incremental request yet."""
         return self.epoch == 1
 
     def begin(self, wishes, has_topic_ids=False):
         # type: (Dict[TP, FetchEntry], bool) -> None
-        """The next request tells all that is wished for, and ends a session that was there before."""
+        """Prepare a full request, which closes any previous session."""
         self.wishes, self.epoch, self.has_topic_ids = dict(wishes), 0, has_topic_ids
         self.topics = collections.Counter(topic for topic, _ in wishes)
 
     def go_on(self, changes):
         # type: (Mapping[TP, Optional[FetchEntry]]) -> Tuple[Dict[TP, FetchEntry], Dict[TP, FetchEntry]]
-        """What the next request has to tell after `changes`, {tp: its wish, or None where there is none any more}.
+        """Prepare an incremental request, given {tp: its new entry, or None to remove the partition}.
 
-        Gives ({tp: wish} to ask for, {tp: former wish} to have forgotten).
+        Return the updated and the forgotten partitions, each as {tp: FetchEntry}.
         """
         told, forgotten = collections.OrderedDict(), collections.OrderedDict()
         for tp, wish in changes.items():
@@ -339,7 +338,7 @@ class FetchSession(object):
 
     def answered(self, session_id):
         # type: (int) -> None
-        """The last request was answered without an error; `session_id` is 0 if the broker keeps no session."""
+        """Apply a successful response. `session_id` is 0 if the broker keeps no session."""
         self.id = session_id
         if not session_id:
             self.epoch = 0
@@ -348,5 +347,5 @@ class FetchSession(object):
 
     def renew(self):
         # type: () -> None
-        """Begin anew with the next request."""
+        """Make the next request a full one."""
         self.epoch = 0
