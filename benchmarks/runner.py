@@ -9,15 +9,15 @@ import traceback
 from concurrent import futures
 
 from benchmarks import benchmark_broker, data, live_producer, python313
-from benchmarks.scenarios import CLIENTS, CLUSTER_2000, JOB, KIEL, NEEDS_WARM_BROKER, PURE
+from benchmarks.scenarios import CLIENTS, CLUSTER_2000, JOB, KIEL, NEEDS_WARM_BROKER, PURE, THREE
 from tests.support import admin
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 # A measurement that takes longer is stopped, and has no result.
 LIMIT_SECONDS, SUITE_LIMIT_SECONDS = 60, 1800
 SMOKE_SECONDS, SMOKE_RECORDS = 0.05, 30000
-# Three new JVMs compile for longer than one, and share the cores with the client.
-CLUSTER_WARM_UP_SECONDS = 30
+# The JIT compilers of three new brokers occupy most of a core for over a minute, so three clients run this long first.
+CLUSTER_WARM_UP_SECONDS = 35
 # Room for batches of 10,000 records. With indexes of the usual 10 MiB a thousand partitions take minutes to fill.
 CONFIG = {"max.message.bytes": 10 * 1024 * 1024, "segment.index.bytes": 64 * 1024}
 
@@ -55,7 +55,8 @@ class Runner:
             if not self._smoke:
                 job = dict(self._job(CLUSTER_2000), seconds=CLUSTER_WARM_UP_SECONDS)
                 with _live_traffic(job):
-                    self._measure(CLUSTER_2000, KIEL, job)
+                    for client in THREE:
+                        self._measure(CLUSTER_2000, client, job)
             yield
 
     def run(self, scenario, wanted, number):
