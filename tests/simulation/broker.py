@@ -30,7 +30,10 @@ def restart_session(state, request):
 
 
 class Broker(BrokerNode):
-    """`simulated_cluster` is the Cluster that runs the broker. The inherited ``cluster`` is its ClusterState."""
+    """`simulated_cluster` is the Cluster that runs the broker. The inherited ``cluster`` is its ClusterState.
+
+    ``view`` is an IsolatedView while the broker has lost its controller, and otherwise None.
+    """
 
     request_classes = apis.REQUESTS
     decode = staticmethod(framing.decode_body)
@@ -40,11 +43,18 @@ class Broker(BrokerNode):
         self.simulated_cluster = simulated_cluster
         self.port = PORT
         self.channels = []
+        self.view = None
         self._api_versions = {}
 
     def accept(self, connection):
         self.channels.append(Channel(self, connection))
         return self.channels[-1]
+
+    def handle(self, call, error):
+        """Return the response, or a Future of it."""
+        if self.view is not None:
+            return self.view.handle(call, error)
+        return apis.HANDLERS[call.api](self, call, error)
 
     def api_versions(self, call):
         """Return the response and its frame. They are cached, because every connection asks for this long list."""
@@ -114,7 +124,7 @@ class Channel:
         if call.api == "api_versions" and call.body is not None and not error.code:
             self._respond(call, *self.broker.api_versions(call))
             return
-        response = apis.HANDLERS[call.api](self.broker, call, error)
+        response = self.broker.handle(call, error)
         if is_future(response):
             self._is_busy = True
             response.add_done_callback(lambda done: self._resume(call, done.result()))

@@ -109,12 +109,14 @@ class Cluster:
 
     def start_broker(self, broker):
         broker.is_up = True
+        broker.view = None
         # A new cache would reuse the old ids, and give one client another's session. Kafka's ids are random.
         broker.fetch_sessions.open.clear()
         self._route()
 
     def stop_broker(self, broker):
         broker.is_up = False
+        broker.view = None
         for channel in list(broker.channels):
             channel.connection.reset()
         self.state.changed.notify_all()
@@ -133,10 +135,10 @@ class Cluster:
         self._route()
 
     def _route(self):
-        live = self.state.live_brokers()
-        self.network.listeners = {(broker.host, PORT): broker for broker in live}
-        if live:
-            self.network.listeners[BOOTSTRAP_HOST, PORT] = self.network.random.choice(live)
+        running = [broker for broker in self.state.brokers if broker.is_up or broker.view is not None]
+        self.network.listeners = {(broker.host, PORT): broker for broker in running}
+        if running:
+            self.network.listeners[BOOTSTRAP_HOST, PORT] = self.network.random.choice(running)
 
     # Topics
 

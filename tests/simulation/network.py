@@ -22,7 +22,8 @@ class Network:
     """Connects sockets to the brokers in ``listeners``, which is {(host, port): broker}.
 
     Faults change ``bandwidth_limits`` (bytes per second), ``max_delay`` and ``blocked_until`` (for new connections).
-    ``silent_until`` is {broker: time}, and blocks the new connections to one broker.
+    ``silent_until`` is {broker: time}, and blocks the new connections to one broker. ``aliases`` is
+    {address: the address to which it leads instead}.
     None of these delays anything beyond ``faults_end_at``. Each of ``on_request`` is called with the Connection and the
     API name, when a request has left the client. ``on_receive`` get the Connection when a response reaches its socket.
     With ``discards_at_close``, a client's disconnect loses its in-flight requests, as on Kafka 0.9.
@@ -40,6 +41,7 @@ class Network:
         self.silent_until = {}
         self.discards_at_close = False
         self.listeners = {}
+        self.aliases = {}
         self.connections = []
         self.on_request = []
         self.on_receive = []
@@ -58,14 +60,14 @@ class Network:
         self.call_at(start + 2 * self.latency, self._accept, sock, address)
 
     def _accept(self, sock, address):
-        broker = self.listeners.get(address)
+        broker = self.listeners.get(self.aliases.get(address, address))
         silences = [end for each, end in self.silent_until.items() if each is broker or each.host == address[0]]
         if max(silences, default=0) > self.loop.time():
             self.call_at(max(silences) + self.latency, self._accept, sock, address)
         elif broker is None or sock.is_closed or sock.process.has_crashed:
             sock.fail(errno.ECONNREFUSED)
         else:
-            sock.connection = Connection(self, sock, broker)
+            sock.connection = Connection(self, sock, broker, address)
             self.connections.append(sock.connection)
             sock.update_events()
 
@@ -123,8 +125,9 @@ class Connection:
     ``awaited`` is (API, time) of the first request since the last response, or None.
     """
 
-    def __init__(self, network, sock, broker):
+    def __init__(self, network, sock, broker, address):
         self.name = f"{sock.process.name}#{sock.number}"
+        self.address = address
         self.socket = sock
         self.requests = Pipe(network, self._deliver_request)
         self.responses = Pipe(network, self._deliver_response)

@@ -8,6 +8,7 @@ import random
 from typing import Optional
 
 from tests.simulation import setting_ranges
+from tests.simulation.checks import wrong_broker
 from tests.simulation.checks.commits import HARMLESS_FAULTS
 from tests.simulation.faults import FAULTS, OPTIONAL_FAULTS
 from tests.simulation.workloads import WORKLOADS
@@ -20,6 +21,10 @@ FIRST_WORKLOADS = 10
 # Of the runs that have faults and several brokers
 DEAD_HOST_SHARE = 0.35
 FAST_FAILOVER_SHARE = 0.5
+# {fault: (its share of those runs, a fault period that outlasts its check's limit)}
+WRONG_BROKER_FAULTS = {"isolated_broker": (0.14, 70), "misrouted_name": (0.08, 35)}
+# Of the runs with such a fault, so many have no other fault that exempts them from its check.
+JUDGED_SHARE = 0.7
 
 
 @dataclasses.dataclass
@@ -132,7 +137,19 @@ def choose(seed):
     settings.client["fast_failover"] = random.Random(f"{seed} fast failover").random() < FAST_FAILOVER_SHARE
     if faults and not is_mild and settings.brokers > 1 and "dead_host" not in workload.excluded_faults:
         _draw_dead_host(settings, workload, random.Random(f"{seed} dead host"))
+    if faults and not is_mild and settings.brokers > 1:
+        _draw_wrong_broker(settings, workload, random.Random(f"{seed} wrong broker"))
     return settings
+
+
+def _draw_wrong_broker(settings, workload, source):
+    for name, (share, seconds) in WRONG_BROKER_FAULTS.items():
+        if source.random() < share and name not in workload.excluded_faults:
+            if source.random() < JUDGED_SHARE:
+                settings.faults = [each for each in settings.faults if each in wrong_broker.HARMLESS_FAULTS]
+            settings.faults.append(name)
+            settings.fault_seconds = seconds
+            return
 
 
 def _draw_dead_host(settings, workload, source):

@@ -30,6 +30,7 @@ from tests.simulation.checks import (
     subscriptions,
     tables,
     transactions,
+    wrong_broker,
     znodes,
 )
 from tests.simulation.history import APPLIED
@@ -38,6 +39,7 @@ CHECKS = (
     *records.CHECKS,
     *failures.CHECKS,
     *failover.CHECKS,
+    *wrong_broker.CHECKS,
     *requests.CHECKS,
     *fencing.CHECKS,
     *transactions.CHECKS,

@@ -4,17 +4,17 @@ A fault is a coroutine function of the World and a random number generator. It c
 before it returns. ``World.sleep`` ends every occurrence when the fault period ends.
 """
 
-from tests.simulation.faults import application, broker, consuming, moments, network, producing
+from tests.simulation.faults import application, broker, consuming, moments, network, producing, wrong_broker
 from tests.simulation.history import FAULT
 from tests.simulation.world import log_uniform
 
-_MODULES = (network, broker, application, producing, consuming)
+_MODULES = (network, broker, application, producing, consuming, wrong_broker)
 FAULTS = {fault.__name__: fault for module in _MODULES for fault in module.FAULTS}
 # These apply only to the workloads that list them, because the others have no guarantee under them.
 OPTIONAL_FAULTS = ("unclean_election", "freeze", "member_removal")
 OPTIONAL_FAULTS += tuple(fault.__name__ for fault in producing.FAULTS + consuming.FAULTS)
-# settings.py draws this one separately, because it needs several brokers and long timeouts.
-OPTIONAL_FAULTS += ("dead_host",)
+# settings.py draws these separately, because they need several brokers, and long timeouts or a long fault period.
+OPTIONAL_FAULTS += ("dead_host", "isolated_broker", "misrouted_name")
 # These often recur while a consumer is still recovering from them.
 _BURSTY_FAULTS = ("unclean_election", "leader_move", "retention", "cancellation")
 

@@ -55,7 +55,7 @@ async def restart(world, random):
     elect_successors(cluster, broker, successors, random)
     await fault_period(world, random, f"broker {broker.node_id} is down")
     if cluster.state is state:
-        _rejoin(cluster, broker)
+        rejoin(cluster, broker)
 
 
 async def dead_host(world, random):
@@ -89,7 +89,7 @@ async def dead_host(world, random):
         world.history.log("fault", f"broker {broker.node_id} {'has rebooted' if has_rebooted else 'thaws'}")
         if has_rebooted:
             cluster.stop_broker(broker)
-        _rejoin(cluster, broker)
+        rejoin(cluster, broker)
 
 
 def elect_successors(cluster, broker, successors, random):
@@ -103,7 +103,7 @@ def elect_successors(cluster, broker, successors, random):
             state.coordinators[key] = random.choice(successors)
 
 
-def _rejoin(cluster, broker):
+def rejoin(cluster, broker):
     cluster.start_broker(broker)
     for topic, partition in cluster.partitions():
         if cluster.state.topics[topic][partition] is None:
