@@ -1,7 +1,7 @@
 """Moves a client off a broker that still responds, but has lost its controller or ZooKeeper.
 
-Such a broker never learns of its successors. It answers fetches with no records and no error, and its writes time out,
-so only another broker, the witness, can expose it. A check does not trust the witness beyond that:
+Such a broker never learns of its successors. It answers fetches with no records and no error, its writes time out,
+and its logs end early. Only another broker, the witness, can expose it. A check does not trust the witness beyond that:
 
 - It only moves partitions to their successors. A partition without one stays with the broker that still serves it.
 - It abandons no request, and closes only connections that are idle.
@@ -12,7 +12,7 @@ import random
 
 from tornado import gen, ioloop
 
-from kiel import clock, escaping
+from kiel import clock, escaping, futures
 from kiel.cluster.connection_pool import WITNESS_LANE
 from kiel.exc import KielError
 
@@ -36,9 +36,16 @@ QUIET_LISTING_SECONDS = 120.0
 # The shortest interval between checks for produce errors. The first error may precede the election.
 FAILED_WRITES_SECONDS = 5.0
 
+# A confirmation asks a second witness if it cannot reach the first, which may be restarting.
+CONFIRMING_WITNESSES = 2
+
+# Without a response in this time, the caller trusts the leader.
+CONFIRM_SECONDS = 3.0
+
 
 class IsolationDetector(object):
     """``running`` is {witness: Future of its check}. A witness is not asked again until it has responded.
+    ``confirmations`` has the Futures of the requests of ``confirm_leader``.
 
     :param list_brokers: requests some topics from a witness in a lane, and returns the brokers that it lists
     :param learn_successors: requests some topics from a witness in a lane, and applies their new leaders
@@ -55,6 +62,7 @@ class IsolationDetector(object):
     ):
         # type: (...) -> None
         self.running = {}  # type: Dict[int, Future[None]]
+        self.confirmations = set()  # type: Set[Future[None]]
         self._pool = pool
         self._topics = topics
         self._list_brokers = list_brokers
@@ -74,6 +82,30 @@ class IsolationDetector(object):
         # type: (int) -> None
         """The broker has failed a write, although it does not deny being the leader."""
         self._suspect(broker_id, FAILED_WRITES_SECONDS, self._check_leaders)
+
+    @gen.coroutine
+    def confirm_leader(self, broker_id, topics):
+        # type: (int, List[str]) -> Any
+        """The broker's logs of these topics end too early. Apply any successors that a witness names in time."""
+        confirming = self._confirm(broker_id, topics)
+        self.confirmations.add(confirming)
+        confirming.add_done_callback(self.confirmations.discard)
+        try:
+            yield futures.within(CONFIRM_SECONDS, confirming)
+        except gen.TimeoutError:
+            log.debug("no other broker has confirmed that broker %d is the leader", broker_id)
+
+    @gen.coroutine
+    def _confirm(self, broker_id, topics):
+        # type: (int, List[str]) -> Any
+        witnesses = [each for each in self._pool.by_readiness() if each != broker_id]
+        for witness in witnesses[:CONFIRMING_WITNESSES]:
+            try:
+                # The caller waits, so this request must not follow a long poll.
+                yield self._learn_successors(witness, topics, WITNESS_LANE)
+                return
+            except KielError as error:
+                log.debug("cannot get the leaders from broker %d: %s", witness, error)
 
     def _suspect(self, broker_id, interval, check):
         # type: (int, float, Callable[[int], Future[None]]) -> None

@@ -132,9 +132,8 @@ class Reader(PollLoops):
         """Manual: "A broker whose metadata lags can hide a new partition"."""
         if not self.world.cluster.state.has_partition(*tp):
             return False
-        lagging = (
-            each for each in self.world.history.conditions if (each.kind, each.subject) == (FAULT, "stale_metadata")
-        )
+        faults = [each for each in self.world.history.conditions if each.kind == FAULT]
+        lagging = [each for each in faults if each.subject in ("stale_metadata", "isolated_broker")]
         return any(since <= each.end and each.start <= self.world.cluster.created_at(*tp) for each in lagging)
 
     async def finish_batch(self, topic, handled):
