@@ -86,7 +86,7 @@ class IsolationDetector(object):
     @gen.coroutine
     def confirm_leader(self, broker_id, topics):
         # type: (int, List[str]) -> Any
-        """The broker's logs of these topics end too early. Apply any successors that a witness names in time."""
+        """Apply any successors that a witness names, before the caller relies on where the broker's logs end."""
         confirming = self._confirm(broker_id, topics)
         self.confirmations.add(confirming)
         confirming.add_done_callback(self.confirmations.discard)
@@ -100,9 +100,11 @@ class IsolationDetector(object):
         # type: (int, List[str]) -> Any
         witnesses = [each for each in self._pool.by_readiness() if each != broker_id]
         for witness in witnesses[:CONFIRMING_WITNESSES]:
+            shared = self._pool.connected(witness)
+            # The caller waits, so this request must not follow a long poll.
+            lane = WITNESS_LANE if shared is None or shared.pending else None
             try:
-                # The caller waits, so this request must not follow a long poll.
-                yield self._learn_successors(witness, topics, WITNESS_LANE)
+                yield self._learn_successors(witness, topics, lane)
                 return
             except KielError as error:
                 log.debug("cannot get the leaders from broker %d: %s", witness, error)

@@ -160,8 +160,7 @@ class RetryConsumer:
             led = await self._reader.with_leaders(new)
             known = await futures.shielded(self._group.offsets.fetcher.fetch(led, self._reader.api_timeout_ms / 1000.0))
             # The previous owner's last transaction was decided before its offsets could be fetched.
-            offsets = {tp: each.offset if each else 0 for tp, each in known.items()}
-            extents = await self._reader.confirmed_extents({tp: offsets[tp] for tp in led})
+            extents = await self._reader.extents(led)
         redelivered = await self._redelivered({source: committed[source] for source, _ in new.values()})
         for count, (tp, (first, end)) in enumerate(extents.items()):
             if count % PARTITIONS_PER_ITERATION == 0:
