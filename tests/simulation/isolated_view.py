@@ -26,6 +26,9 @@ class IsolatedView:
     def __init__(self, broker):
         state = broker.cluster
         self._broker = broker
+        for topic in state.topics:
+            # A topic gets its id on first use.
+            state.topic_id(topic)
         self._state = copy.copy(state)
         for name in ("topics", "topic_ids", "epochs", "logs", "coordinators", "_replicas"):
             setattr(self._state, name, copy.deepcopy(getattr(state, name)))
@@ -46,6 +49,10 @@ class IsolatedView:
         if call.api in _TRANSACTION_APIS and self._coordinates(TRANSACTION, _transactional_id(call)):
             return self._refuse(call, codes.CONCURRENT_TRANSACTIONS)
         return apis.HANDLERS[call.api](self._broker, call, error)
+
+    def is_behind(self, tp):
+        """Whether the broker's log of the partition ends before that of its successor."""
+        return self._state.log(*tp).end < self._broker.cluster.log(*tp).end
 
     def _coordinates(self, kind, key):
         return key is not None and not self._node.coordinator_error(kind, key)

@@ -147,6 +147,9 @@ def _draw_wrong_broker(settings, workload, source):
         if source.random() < share and name not in workload.excluded_faults:
             if source.random() < JUDGED_SHARE:
                 settings.faults = [each for each in settings.faults if each in wrong_broker.HARMLESS_FAULTS]
+            if name == "isolated_broker" and settings.workload == "single":
+                # A new consumer ignores its saved offset for a partition that this broker does not list, and warns.
+                settings.faults = [each for each in settings.faults if each != "added_partition"]
             settings.faults.append(name)
             settings.fault_seconds = seconds
             return

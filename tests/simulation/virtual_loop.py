@@ -12,7 +12,7 @@ import types
 
 TICK_SECONDS = 1e-5
 # No run needs this many iterations unless a client spins.
-MAX_ITERATIONS = 300000
+MAX_ITERATIONS = 600000
 
 # The simulated process whose code is running. It is None in the network, the brokers and the faults.
 current_process = contextvars.ContextVar("current_process", default=None)

@@ -6,7 +6,7 @@ import math
 from tests.simulation import consumer_events as events
 from tests.simulation.checks.commits import IMMEDIATE_SECONDS, is_undisturbed
 from tests.simulation.checks.partition_history import BEGINNING, partitions
-from tests.simulation.history import ABORTED, APPLIED, LATE_HEARTBEAT_JOIN, REMOVED, Violation
+from tests.simulation.history import ABORTED, APPLIED, LATE_HEARTBEAT_JOIN, REMOVED, STALE_END, STALE_SESSION, Violation
 
 _COMMITS = (events.STORED, events.STORED_LATE, events.SAVED)
 
@@ -175,6 +175,7 @@ def bounded_reads_end_at_their_offsets(history):
     """A bounded loop delivers every record before its end, unless log truncation removes some meanwhile.
 
     Manual: "An out-of-range position or log truncation is handled as in any other read".
+    Manual: "An isolated leader reports old end offsets".
     """
     for partition in partitions(history):
         limits = {}
@@ -185,6 +186,8 @@ def bounded_reads_end_at_their_offsets(history):
                 if event.offset >= limits[event.process]:
                     yield Violation("bounded read passed its end", _describe(partition, event))
             elif event.kind == events.REACHED and not partition.was_truncated(event.since, event.time):
+                if (event.process, event.tp) in history.subjects(STALE_END, event.since, event.time):
+                    continue
                 yield APPLIED
                 version = sum(each.time < event.time for each in partition.truncations)
                 wanted = partition.records_before(event.offset)[version][-1:]
@@ -199,7 +202,9 @@ def only_the_owner_delivers(history):
     A member that an operator removes may deliver until its session would have expired.
     Manual: "Partitions are lost only when the coordinator reports an unknown member or an outdated generation".
     So may one whose KIP-848 join arrives late: "the coordinator may reassign the member's partitions without waiting".
+    Manual: "An isolated coordinator accepts heartbeats".
     """
+    exempt = (REMOVED, LATE_HEARTBEAT_JOIN, STALE_SESSION)
     session_seconds = history.settings.consumer["session_timeout_ms"] / 1000
     for partition in partitions(history):
         replaced_at = {}
@@ -211,7 +216,7 @@ def only_the_owner_delivers(history):
                     yield APPLIED
             elif event.kind == events.DELIVERED and event.since > replaced_at.get(event.process, math.inf):
                 period = event.since - session_seconds, event.time
-                if any(event.process in history.subjects(kind, *period) for kind in (REMOVED, LATE_HEARTBEAT_JOIN)):
+                if any(event.process in history.subjects(kind, *period) for kind in exempt):
                     continue
                 text = f"{_describe(partition, event)}, which was reassigned at {replaced_at[event.process]:.3f}"
                 yield Violation("former owner delivered", text)

@@ -1,12 +1,14 @@
 """Faults after which a broker still responds, but is the wrong one to ask. They need a long fault period."""
 
 import contextlib
+import functools
 
 from kiel.protocol import response_codes
 from tests.simulation.broker import PORT
 from tests.simulation.checks.wrong_broker import ISOLATED, MISROUTED, STALL_APIS, STALLED_AT
 from tests.simulation.faults.broker import elect_successors, rejoin
 from tests.simulation.faults.scope import duration, registered
+from tests.simulation.history import STALE_END, STALE_SESSION, UNLISTED
 from tests.simulation.isolated_view import IsolatedView
 
 # A client that sends no further request for this long has stopped waiting for the broker.
@@ -24,7 +26,8 @@ async def isolated_broker(world, random):
     isolate(world, broker, random)
     view = broker.view
     with _stalls_noted(world, ISOLATED, lambda connection: connection.channel.broker.view is view):
-        await world.sleep(duration(random) if random.random() < 0.3 else world.faults_end_at)
+        with registered(cluster.on_response, functools.partial(_note_stale_answer, world)):
+            await world.sleep(duration(random) if random.random() < 0.3 else world.faults_end_at)
     if cluster.state is state and broker.view is view:
         world.history.log("fault", f"broker {broker.node_id} reaches its controller again")
         rejoin(cluster, broker)
@@ -36,6 +39,25 @@ def isolate(world, broker, random):
     broker.view = IsolatedView(broker)
     cluster.fence_broker(broker)
     elect_successors(cluster, broker, [each.node_id for each in cluster.state.live_brokers()], random)
+
+
+def _note_stale_answer(world, channel, call, response):
+    """Mark the responses of an isolated broker that a client cannot tell from correct ones."""
+    view = channel.broker.view
+    if view is None:
+        return
+    process = channel.connection.socket.process.name
+    if call.api == "heartbeat" and not response.error_code:
+        world.history.mark(STALE_SESSION, process)
+    elif call.api == "offset":
+        for topic in response.topics:
+            for each in topic.partitions:
+                if not each.error_code and view.is_behind((topic.name, each.partition_index)):
+                    world.history.mark(STALE_END, (process, (topic.name, each.partition_index)))
+    elif call.api == "metadata":
+        for topic in response.topics:
+            for index in range(len(topic.partitions), len(world.cluster.state.topics.get(topic.name, ()))):
+                world.history.mark(UNLISTED, index)
 
 
 async def misrouted_name(world, random):
