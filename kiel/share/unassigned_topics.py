@@ -12,7 +12,7 @@ from tornado import gen
 
 from kiel import clock, escaping
 from kiel.cluster.remedies import SHARE_STATE
-from kiel.coordination.group_offsets import LANE
+from kiel.coordination.offsets import LANE
 from kiel.exc import KielError
 from kiel.protocol.share_group_describe import ShareGroupDescribeRequest
 

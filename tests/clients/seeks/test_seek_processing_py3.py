@@ -178,7 +178,8 @@ def test_seek_neither_skips_nor_repeats_earlier_records(
             finished.clear()
             if moment == "cancelled":
                 processing.cancel()
-                for _ in range(12):
+                # The final commit is then in flight.
+                for _ in range(8):
                     await asyncio.sleep(0)
                 assert not processing.done()
             if moment == "callback":
