@@ -145,6 +145,8 @@ class Channel:
 
     def _resume(self, call, response):
         self._is_busy = False
+        if self.broker.view is not None:
+            self.broker.view.conceal_election(call, response)
         # A ShareFetch has used the deliveries that it acquired, even if its connection has just closed.
         if not self._is_closed or call.api == "share_fetch":
             self._respond(call, response)

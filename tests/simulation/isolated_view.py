@@ -50,6 +50,20 @@ class IsolatedView:
             return self._refuse(call, codes.CONCURRENT_TRANSACTIONS)
         return apis.HANDLERS[call.api](self._broker, call, error)
 
+    def conceal_election(self, call, response):
+        """Remove the errors that reveal a successor from a fetch response. Its long poll may predate the isolation."""
+        if call.api not in ("fetch", "share_fetch"):
+            return
+        names = self._state.names_by_id()
+        for topic in response.responses:
+            name = names.get(topic.topic_id) or getattr(topic, "topic", None)
+            for each in list(topic.partitions):
+                is_led = not self._node.partition_error(name, each.partition_index)
+                if is_led and each.error_code == codes.NOT_LEADER_OR_FOLLOWER:
+                    each.error_code = 0
+                    if call.api == "fetch":
+                        topic.partitions.remove(each)
+
     def is_behind(self, tp):
         """Whether the broker's log of the partition ends before that of its successor."""
         return self._state.log(*tp).end < self._broker.cluster.log(*tp).end
@@ -73,13 +87,8 @@ class IsolatedView:
     def _share_fetch(self, call, error):
         """It finds no new records. The share coordinator fences its acknowledgements, so those still fail."""
         response = yield apis.HANDLERS["share_fetch"](self._broker, call, error)
-        names = self._state.names_by_id()
-        partitions = []
-        for topic in response.responses:
-            for each in topic.partitions:
-                if not self._node.partition_error(names.get(topic.topic_id), each.partition_index):
-                    each.error_code = 0
-                partitions.append(each)
+        self.conceal_election(call, response)
+        partitions = [each for topic in response.responses for each in topic.partitions]
         if not any(each.error_code or each.acknowledge_error_code for each in partitions):
             yield gen.sleep(call.body.max_wait_ms / 1000)
         return response

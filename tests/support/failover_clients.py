@@ -53,6 +53,8 @@ async def sharing(world, **settings):
         world.cluster.feed(TOPIC, 0, 1)
         while not await consumer.consume():
             pass
+        consumer.acknowledge()
+        await consumer.commit()
 
     async with kiel.ShareConsumer(BROKERS, GROUP, [TOPIC], deserializer=bytes, **settings) as consumer:
         await consumer.consume(timeout_ms=8000)

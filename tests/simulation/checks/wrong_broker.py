@@ -1,6 +1,7 @@
 """A client does not stall at a broker that responds, while another one has taken its place."""
 
 from tests.simulation import situations
+from tests.simulation.checks.commits import COMMIT_GLITCH
 from tests.simulation.checks.failover import DEFAULT_POLL_SECONDS
 from tests.simulation.history import APPLIED, FAULT, Violation
 
@@ -22,7 +23,7 @@ ERROR_SECONDS = 15
 
 # These leave the cluster a healthy leader, and let a client reach it.
 HARMLESS_FAULTS = {"cancellation", "close", "crash", "member_removal", "leader_move", "coordinator_move"}
-HARMLESS_FAULTS |= {"retention", "added_partition"}
+HARMLESS_FAULTS |= {"retention", "added_partition", "schema lookup", COMMIT_GLITCH}
 _OWN_FAULTS = {ISOLATED: "isolated_broker", MISROUTED: "misrouted_name"}
 
 situations.logged("a client left an isolated broker", "using its successors")
