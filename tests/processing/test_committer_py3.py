@@ -18,7 +18,8 @@ def commit_twice(tracker, refused=None, vanished=lambda topic: None):
         sent.append(metadata)
 
     async def main():
-        offsets = SimpleNamespace(commit=commit, shortest_refused_text=refused, default_metadata="")
+        metadata = SimpleNamespace(shortest_refused=refused, default="")
+        offsets = SimpleNamespace(explicit=SimpleNamespace(commit=commit), metadata=metadata)
         group = SimpleNamespace(name="g", offsets=offsets, assignment=SimpleNamespace(vanished=vanished))
         group.starts = SimpleNamespace(tagged=lambda topic, metadata, limit: metadata)
         context = SimpleNamespace(consumer=None, group=group, tracker=tracker, errors=SimpleNamespace(unreadable=set))
