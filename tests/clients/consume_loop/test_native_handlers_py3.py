@@ -1,6 +1,7 @@
 """consume_until_closed() with native coroutines."""
 
 import asyncio
+import contextlib
 import contextvars
 import gc
 import sys
@@ -162,3 +163,28 @@ def test_handler_exits_the_program_without_a_logged_error(cluster, task_factory)
     with pytest.raises(SystemExit, match="7"):
         asyncio.run(main())
     gc.collect()  # A task logs its unretrieved exception when it is collected.
+
+
+def test_handler_that_closes_its_consumer_and_exits_does_not_fail_the_loop(cluster, task_factory):
+    consumer = kiel.ManagedConsumer(cluster.brokers, GROUP, ["t"], auto_offset_reset="earliest")
+    loops = []
+
+    def handle(value):
+        consumer.close()
+        sys.exit(7)
+
+    async def main():
+        await consumer.connect()
+        loops.append(kiel.consume_until_closed(consumer, "t", handle))
+
+    async def finish():
+        await consumer.close()
+        await loops[0]
+
+    with contextlib.closing(asyncio.new_event_loop()) as event_loop:
+        event_loop.set_task_factory(task_factory)
+        starting = event_loop.create_task(main())
+        with pytest.raises(SystemExit, match="7"):
+            event_loop.run_forever()
+        starting.result()
+        event_loop.run_until_complete(finish())
