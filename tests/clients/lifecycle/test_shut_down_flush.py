@@ -11,6 +11,7 @@ from tests.support.loop import on_loop
 from tests.support.waiting import failure, until
 
 LINGER_MS = 100000
+NEVER_MS = 1000000
 UNSENT = "while 1 records are unsent"
 
 PROCESS = pytest.param("process", marks=pytest.mark.skipif(six.PY2, reason="process() needs Python 3"))
@@ -49,15 +50,15 @@ class Service(object):
         self._stored.set_result(self._cluster.values("bills"))
 
     @gen.coroutine
-    def run(self, connects_producer=True, **process_options):
+    def run(self, connects_producer=True, **handler_options):
         """Return the bills that were stored when the caller's shut_down() ended."""
         if connects_producer:
             yield self.producer.connect()
         yield self.consumer.connect()
         if self._caller == "loop":
-            kiel.consume_until_closed(self.consumer, "orders", self._stop)
+            kiel.consume_until_closed(self.consumer, "orders", self._stop, **handler_options)
         elif self._caller == "process":
-            self.consumer.process(self._stop, **process_options)
+            self.consumer.process(self._stop, **handler_options)
         stored = yield self._stored
         raise gen.Return(stored)
 
@@ -129,24 +130,37 @@ def test_producer_without_records_to_flush_does_not_fail_the_caller(cluster, sta
 
 
 @pytest.mark.parametrize(
-    "caller, options, process_options",
+    "caller, options, handler_options",
     [
         ("loop", {}, {}),
         ("loop", {"drain_ms": 500}, {}),
+        ("loop", {}, {"handler_timeout_ms": None}),
         ("callback", {}, {}),
         pytest.param("process", {}, {}, marks=PROCESS.marks),
         pytest.param("process", {}, {"timeout_ms": 400}, marks=PROCESS.marks),
     ],
 )
 @on_loop()
-def test_caller_continues_with_a_warning_if_kafka_stores_nothing(cluster, logbook, caller, options, process_options):
+def test_caller_continues_with_a_warning_if_kafka_stores_nothing(cluster, logbook, caller, options, handler_options):
     cluster.push_errors("produce", ["NOT_ENOUGH_REPLICAS"] * 1000)
     service = Service(cluster, caller, timeout_ms=5000, **options)
-    assert (yield service.run(**process_options)) == []
+    assert (yield service.run(**handler_options)) == []
     assert not service.producer.closing, "the shutdown must still be waiting for its caller"
     logbook.expect(UNSENT)
     assert isinstance((yield failure(service.finish())), RecordsLostError)
     logbook.allow("")
+
+
+@on_loop()
+def test_flush_ends_before_the_loops_handler_times_out(cluster, logbook):
+    cluster.push_errors("produce", ["NOT_ENOUGH_REPLICAS"] * 1000)
+    service = Service(cluster, "loop", timeout_ms=NEVER_MS)
+    assert (yield service.run(handler_timeout_ms=3000)) == []
+    logbook.expect(UNSENT)
+    yield cluster.caught_up("billing", "orders")
+    cluster.clear_errors("produce")
+    yield service.finish()
+    assert cluster.values("bills") == ["book"]
 
 
 @on_loop()
