@@ -229,5 +229,16 @@ def test_ctrl_c_during_the_commit_prints_the_undo_and_a_second_run_finishes(shel
         command.send_signal(signal.SIGINT)
         err = command.communicate(timeout=60)[1].decode()
     assert command.returncode == 130 and err.startswith("To undo") and "Traceback" not in err
+    assert "the copy did not finish; run this command again" in err
     shell.cluster.clear_errors("offset_commit")
     assert (shell("billing --yes")[0], shell.committed()) == (0, {0: 4, 1: 5, 2: 6})
+
+
+def test_rejected_commit_warns_that_the_copy_did_not_finish(shell, monkeypatch):
+    monkeypatch.setattr(offset_copier, "PARTITIONS_PER_COMMIT", 1)
+    shell.store(4, 5, 6)
+    shell.cluster.push_errors("offset_commit", ["GROUP_AUTHORIZATION_FAILED"])
+    status, _, err = shell("billing --yes")
+    assert (status, shell.committed()) == (1, {}) and "the copy did not finish" in err
+    status, _, err = shell("billing --yes")
+    assert (status, shell.committed()) == (0, {0: 4, 1: 5, 2: 6}) and "did not finish" not in err

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import asyncio
 from functools import partial
 from typing import Iterable, Optional
 
@@ -11,7 +12,7 @@ from kiel.cli.commands import changes, command_runner, offset_reset, output, wor
 from kiel.clients.admin.offset_copier import CopyPlan, CopyStatus, OffsetCopier
 from kiel.clients.admin.per_resource_results import by_topic, checked, successes
 from kiel.coordination.partition_lists import describe
-from kiel.exc import ConfigurationError, UsageError
+from kiel.exc import ConfigurationError, KielError, UsageError
 from kiel.type_aliases import TP
 
 
@@ -98,8 +99,13 @@ async def _copy(args: argparse.Namespace, copier: OffsetCopier) -> None:
         restorable = offset_reset.restorable(copier, storage, before)
         command_runner.confirm(args, "Copy %s?" % summary)
         await copier.verify(plan, args.workers_stopped)
-        with offset_reset.reported(args.group, restorable, is_retried=True, storage=storage):
-            await copier.copy(plan)
+        try:
+            with offset_reset.reported(args.group, restorable, is_retried=True, storage=storage):
+                await copier.copy(plan)
+        except (KielError, asyncio.CancelledError):
+            # A large group takes several commits, and an error counts only the partitions that were attempted.
+            output.warn("the copy did not finish; run this command again before you start the members")
+            raise
         outcome = "Copied %s." % summary
     command_runner.present(args, offsets, offset_reset.COLUMNS, rows)
     output.note(outcome)
