@@ -7,20 +7,29 @@ An automatic commit does not begin while:
 3. `auto_commit_interval_ms` or a backoff has not passed, or only refused offsets are left (``Commits.pause``).
 4. ``commit_offsets`` is overridden, and an override of ``determine_offsets`` is running (``AutomaticCommits.commit``).
 
+An explicit commit does not begin if:
+
+5. The first connection is pending, nothing is acknowledged, a partition is unassigned, its topic was recreated, or
+   ``process()`` is running (``GroupConsumer.commit_offsets``).
+6. An override of ``commit_offsets`` does not call the inherited method, or the member's session may have expired
+   before kiel calls it (``CommitOverride.run``).
+7. It is that of ``process()``, and the topic was deleted (``Committer``).
+
 This module then delays, omits or fails a commit if:
 
-5. kiel's exit function has left the group (``exit_error``).
-6. ZooKeeper has yet to confirm the member's session or partitions (``await_ownership``, ``session_confirmation``).
-7. Another commit is in flight (``lock``).
-8. The topic was deleted, or the partition was revoked or lost (``sendable``; ``Commits.drop`` for automatic commits).
-9. A commit that was requested later has succeeded (``sendable``; ``Commits.take`` for automatic commits).
-10. A commit that was requested later is in doubt, and is sent in its place (``send``).
-11. The member has no generation, or its session may have expired (``_send_once``).
-12. The coordinator is unknown or unreachable (``OffsetRequests``).
-13. While a GroupedConsumer connected to the coordinator, ZooKeeper stopped responding or a partition was revoked
+8. kiel's exit function has left the group (``exit_error``).
+9. ZooKeeper has yet to confirm the member's session or partitions (``await_ownership``, ``session_confirmation``).
+10. Another commit is in flight (``lock``).
+11. The topic was deleted, or the partition was revoked or lost (``sendable``; ``Commits.drop`` for automatic commits).
+12. A commit that was requested later has succeeded (``sendable``; ``Commits.take`` for automatic commits).
+13. A commit that was requested later is in doubt, and is sent in its place (``send``).
+14. The member has no generation, or its session may have expired (``_send_once``).
+15. The coordinator is unknown or unreachable (``OffsetRequests``).
+16. While a GroupedConsumer connected to the coordinator, ZooKeeper stopped responding or a partition was revoked
     (``send_when_connected``).
+17. The client has closed, or the deadline of an explicit or final commit has passed.
 
-A DEBUG line gives the outcome of each commit, or the reason why it was not sent.
+A DEBUG line gives the outcome of each commit that reaches this module, or the reason why it was not sent.
 """
 
 import logging
