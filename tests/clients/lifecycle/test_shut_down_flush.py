@@ -87,6 +87,21 @@ def test_subclass_flush_needs_no_timeout(cluster, caller):
     yield service.finish()
 
 
+@pytest.mark.parametrize("caller", ["loop", PROCESS])
+@on_loop()
+def test_plain_handler_may_take_the_result_at_once(cluster, caller):
+    class PlainService(Service):
+        def _stop(self, *_):
+            self.prepare()
+            self._stored.set_result(kiel.shut_down(self.consumer, self.producer).result())
+
+    service = PlainService(cluster, caller)
+    assert (yield service.run()) is None
+    yield service.finish()
+    assert cluster.values("bills") == ["book"]
+    assert cluster.first_unconsumed("billing", "orders") is None
+
+
 @on_loop()
 def test_records_that_arrive_during_the_flush_are_flushed_too(cluster):
     service = Service(cluster, "loop")

@@ -1,0 +1,33 @@
+"""A native handler's shut_down() flushes only for as long as an earlier shutdown waits for that handler."""
+
+import asyncio
+
+import kiel
+from tests.support.asyncio_loop import async_test
+
+
+@async_test
+async def test_flush_ends_before_an_earlier_shutdown_stops_waiting(kiel_cluster, logbook):
+    cluster = kiel_cluster
+    for topic in "orders", "bills":
+        cluster.create_topic(topic)
+    cluster.produce("orders", "book")
+    cluster.push_errors("produce", ["NOT_ENOUGH_REPLICAS"] * 1000)
+    consumer = kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"], auto_offset_reset="earliest")
+    producer = kiel.Producer(cluster.brokers)
+    has_started = asyncio.Event()
+
+    async def handle(order):
+        producer.produce("bills", order)
+        has_started.set()
+        await asyncio.sleep(0.1)
+        await kiel.shut_down(consumer, producer)
+
+    await asyncio.gather(consumer.connect(), producer.connect())
+    looping = kiel.consume_until_closed(consumer, "orders", handle)
+    await has_started.wait()
+    await kiel.shut_down(consumer, looping, drain_ms=1000)
+    assert cluster.first_unconsumed("billing", "orders") is None
+    cluster.clear_errors("produce")
+    await kiel.shut_down(producer)
+    logbook.expect("while 1 records are unsent")
