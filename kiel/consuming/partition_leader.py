@@ -24,6 +24,7 @@ class PartitionLeader(object):
         self.epoch = UNKNOWN  # according to the metadata
         self.in_doubt = False  # the leader must confirm the fetched offsets before the next fetch (KIP-320)
         self.behind_since = None  # type: Optional[float]  # since when `epoch` has been older than a fetched record's
+        self.confirmed_id = None  # type: Optional[int]  # the leader after a witness was asked about an invalid offset
         self.failures = 0  # consecutive errors
         self.not_before = 0.0  # the earliest time for the next request
         self.high_watermark = None  # type: Optional[int]
@@ -67,6 +68,11 @@ class PartitionLeader(object):
         # type: () -> None
         self.in_doubt = False
 
+    def confirm(self, broker_id):
+        # type: (Optional[int]) -> None
+        """Trust this broker's out-of-range errors until the next seek or successful fetch."""
+        self.confirmed_id = broker_id
+
     # -- backoff
 
     def delay_until(self, time):
@@ -80,6 +86,7 @@ class PartitionLeader(object):
     def note_success(self):
         # type: () -> None
         self.failures = 0
+        self.confirmed_id = None
 
     def clear_backoff(self):
         # type: () -> None
