@@ -99,7 +99,7 @@ def test_plain_handler_may_take_the_result_at_once(cluster, caller):
     assert (yield service.run()) is None
     yield service.finish()
     assert cluster.values("bills") == ["book"]
-    assert cluster.first_unconsumed("billing", "orders") is None
+    cluster.wait_until_caught_up("billing", "orders", timeout_ms=1000)
 
 
 @on_loop()

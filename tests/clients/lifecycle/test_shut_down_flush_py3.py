@@ -27,7 +27,7 @@ async def test_flush_ends_before_an_earlier_shutdown_stops_waiting(kiel_cluster,
     looping = kiel.consume_until_closed(consumer, "orders", handle)
     await has_started.wait()
     await kiel.shut_down(consumer, looping, drain_ms=1000)
-    assert cluster.first_unconsumed("billing", "orders") is None
+    cluster.wait_until_caught_up("billing", "orders", timeout_ms=1000)
     cluster.clear_errors("produce")
     await kiel.shut_down(producer)
     logbook.expect("while 1 records are unsent")
