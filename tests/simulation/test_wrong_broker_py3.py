@@ -7,8 +7,9 @@ import types
 import pytest
 
 import kiel
+from kiel.protocol.coordinator import GROUP as GROUP_KEY
 from kiel.testing.state.errors import InjectedError, codes
-from tests.programs.servers import BROKERS, GROUP
+from tests.programs.servers import BROKERS, GROUP, ZK_HOSTS
 from tests.simulation import checks
 from tests.simulation.broker import PORT
 from tests.simulation.checks import wrong_broker
@@ -131,6 +132,44 @@ def test_isolated_leader_does_not_hide_a_waiting_retry(logbook):
 
     simulate(main, brokers=3)
     logbook.expect("retry topic")
+
+
+def test_close_does_not_wait_for_the_witness_of_a_retry_topic():
+    retry_topic = f"retry.{GROUP}.orders.5s"
+
+    async def main(world):
+        cluster = world.cluster
+        cluster.create_topic(retry_topic, 4)
+        for partition in range(4):
+            cluster.set_leader("orders", partition, LEADER)
+            cluster.set_leader(retry_topic, partition, LEADER)
+        cluster.state.coordinators[GROUP_KEY, GROUP] = LEADER
+        leader = cluster.state.broker(LEADER)
+        is_blocked = asyncio.Event()
+
+        def block_witnesses(channel, call):
+            """The retry topic's offset fetch is the last request before the confirmation."""
+            if call.api == "offset_fetch" and retry_topic in repr(call.body):
+                is_blocked.set()
+            elif is_blocked.is_set() and channel.broker is not leader:
+                channel.connection.loses_responses = True
+
+        def member():
+            return kiel.GroupedConsumer(f"{leader.host}:{PORT}", GROUP, ZK_HOSTS, topics=["orders"])
+
+        consumer = member()
+        running = consumer.process(lambda record: None, retry_later_ms=[5000])
+        await asyncio.sleep(5)
+        async with member() as other:
+            await other.consume("orders", timeout_ms=10000)
+            # close() waits for the rebalance in which the consumer takes over the other's partitions.
+            cluster.on_request.append(block_witnesses)
+        await is_blocked.wait()
+        await asyncio.sleep(0.5)
+        await consumer.close(timeout_ms=2000)
+        await running
+
+    simulate(main, brokers=3)
 
 
 def test_share_consumer_keeps_its_locks_while_another_topic_is_refused(logbook):
