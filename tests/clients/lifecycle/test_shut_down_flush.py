@@ -87,13 +87,33 @@ def test_subclass_flush_needs_no_timeout(cluster, caller):
     yield service.finish()
 
 
+@on_loop()
+def test_flush_ignores_the_records_that_a_subclass_holds(cluster):
+    class Producer(kiel.Producer):
+        held = 1
+
+        @property
+        def unsent_count(self):
+            return super(Producer, self).unsent_count + self.held
+
+        def close(self, timeout_ms=30000):
+            self.held = 0
+            return super(Producer, self).close(timeout_ms)
+
+    service = Service(cluster, "loop", Producer(cluster.brokers, linger_ms=LINGER_MS))
+    assert (yield service.run()) == ["book"]
+    yield service.finish()
+
+
+@pytest.mark.parametrize("method", ["result", "exception"])
 @pytest.mark.parametrize("caller", ["loop", PROCESS])
 @on_loop()
-def test_plain_handler_may_take_the_result_at_once(cluster, caller):
+def test_plain_handler_may_take_the_outcome_at_once(cluster, caller, method):
     class PlainService(Service):
         def _stop(self, *_):
             self.prepare()
-            self._stored.set_result(kiel.shut_down(self.consumer, self.producer).result())
+            stopping = kiel.shut_down(self.consumer, self.producer)
+            self._stored.set_result(getattr(stopping, method)())
 
     service = PlainService(cluster, caller)
     assert (yield service.run()) is None

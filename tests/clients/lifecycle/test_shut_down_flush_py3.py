@@ -2,8 +2,13 @@
 
 import asyncio
 
+import pytest
+
 import kiel
+from kiel.testing.state.errors import InjectedError, codes
+from tests.programs.servers import BROKERS, GROUP, OUTPUT
 from tests.support.asyncio_loop import async_test
+from tests.support.simulated_application import simulate
 
 
 @async_test
@@ -30,4 +35,36 @@ async def test_flush_ends_before_an_earlier_shutdown_stops_waiting(kiel_cluster,
     cluster.wait_until_caught_up("billing", "orders", timeout_ms=1000)
     cluster.clear_errors("produce")
     await kiel.shut_down(producer)
+    logbook.expect("while 1 records are unsent")
+
+
+@pytest.mark.parametrize("consumer_type", [kiel.ManagedConsumer, kiel.ShareConsumer])
+def test_flush_ends_before_an_earlier_close_cancels_the_handler(consumer_type, logbook):
+    handled = []
+
+    async def main(world):
+        refusal = InjectedError(codes.NOT_ENOUGH_REPLICAS)
+        world.cluster.error_sources.append(lambda call: refusal if call.api == "produce" and not handled else None)
+        consumer = consumer_type(BROKERS, GROUP, ["orders"], deserializer=bytes)
+        producer = kiel.Producer(BROKERS, bytes)
+        has_started = asyncio.Event()
+
+        async def handle(record):
+            producer.produce(OUTPUT, record.value)
+            has_started.set()
+            await asyncio.sleep(0.1)
+            await kiel.shut_down(consumer, producer)
+            handled.append(record.offset)
+
+        await producer.connect()
+        running = consumer.process(handle)
+        await asyncio.sleep(10)
+        (record,) = world.cluster.feed("orders", 0, 1)
+        await has_started.wait()
+        await consumer.close(timeout_ms=1500)
+        await running
+        assert handled == [record.offset]
+        await producer.close()
+
+    simulate(main)
     logbook.expect("while 1 records are unsent")
