@@ -15,6 +15,7 @@ MISSED_RATE = "A run missed this rate by more than 10%."
 HEADINGS = {
     KIEL: "kiel",
     scenarios.PURE: "kiel (pure)",
+    scenarios.FETCH_INTERVAL: "kiel (interval)",
     scenarios.AIOKAFKA: "aiokafka",
     scenarios.YIELDING: "aiokafka (yielding)",
     scenarios.CONFLUENT_AIO: "confluent (asyncio)",
@@ -24,7 +25,7 @@ HEADINGS = {
     scenarios.DISPATCH: "floor",
 }
 # These columns are not alternatives to kiel.
-NOT_PEERS = ("kiel", "kiel (pure)", "floor", "leader election")
+NOT_PEERS = ("kiel", "kiel (pure)", "kiel (interval)", "floor", "leader election")
 
 # (scenario, metric, unit for the label or None)
 Selection = Tuple[str, str, Optional[str]]

@@ -134,7 +134,7 @@ def _replicated(rate, **changes):
 
 
 def _on_python313(scenario):
-    title = scenario.title + ", consume_until_closed()"
+    title = scenario.title + ", consume_until_closed() on Python 3.13"
     return _until_closed(scenario.name + "-python313", title, scenario, python313=True)
 
 

@@ -16,7 +16,12 @@ WORKLOADS = {
     ("consume-6", "Consume"): "Bulk consuming (records/s)",
     ("produce-many", "Produce"): "Bulk producing (records/s)",
     ("service-batches", "Consume batches"): "Backlog with keys and headers, CPU time (µs/record)",
-    ("live-500", "500 records/s (CPU µs/record)"): "Live traffic at 500 records/s, CPU time (µs/record)",
+    ("cluster-10", "Three brokers, 10 records/s (CPU µs/record)"): (
+        "Live traffic on three brokers at 10 records/s, CPU time (µs/record)"
+    ),
+    ("cluster-200", "Three brokers, 200 records/s (CPU µs/record)"): (
+        "Live traffic on three brokers at 200 records/s, CPU time (µs/record)"
+    ),
     ("until-closed-live-5000", "5,000 records/s, consume_until_closed() (CPU µs/record)"): (
         "``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record)"
     ),

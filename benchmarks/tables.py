@@ -13,6 +13,12 @@ LIVE: List[Selection] = [
     for metric, unit in (("cpu_us", "CPU µs/record"), ("latency_ms", "p50 ms"), ("latency_p99_ms", "p99 ms"))
     for each in scenarios.LIVE
 ]
+# A run has too few records for a p99.
+CLUSTER: List[Selection] = [
+    (each.name, metric, unit)
+    for metric, unit in (("cpu_us", "CPU µs/record"), ("latency_ms", "p50 ms"))
+    for each in scenarios.CLUSTER + scenarios.CLUSTER_PYTHON313
+]
 # {name of the marker in measured.inc: rows}
 TABLES: Dict[str, List[Selection]] = {
     "consume-loop": [
@@ -21,6 +27,7 @@ TABLES: Dict[str, List[Selection]] = {
         for each in scenarios.CONSUME_LOOPS
     ],
     "live": LIVE,
+    "cluster": CLUSTER,
     "service-cpu": [(each.name, "cpu_us", None) for each in scenarios.SERVICE],
     "bulk": [(each.name, "rate", None) for each in scenarios.BULK],
     "latency": [
@@ -44,9 +51,9 @@ TABLES: Dict[str, List[Selection]] = {
     ],
 }
 
-# Tuned clients are compared only with kiel's defaults, never with an untuned peer.
+# A tuned client's ratio compares it with kiel's defaults, never with an untuned peer.
 TUNED_CLIENTS = {scenarios.FETCH_INTERVAL: "``fetch_interval_ms``", scenarios.MIN_BYTES: "``min_bytes``"}
-TUNING: List[Selection] = [*LIVE, ("quiet", "quiet_ms", "CPU ms/s")]
+TUNING: List[Selection] = [*CLUSTER, *LIVE, ("quiet", "quiet_ms", "CPU ms/s")]
 
 # The README's figures, all of them costs: {(scenario or suite, label on the performance page): label in the README}
 HEADLINES = {
@@ -54,7 +61,9 @@ HEADLINES = {
         "p99 event-loop lag while a web server consumes a backlog (ms)"
     ),
     ("service-batches", "Consume batches"): "CPU time per record in a JSON backlog (µs)",
-    ("live-500", "500 records/s (CPU µs/record)"): "CPU time per record, caught up at 500 records/s (µs)",
+    ("cluster-200", "Three brokers, 200 records/s (CPU µs/record)"): (
+        "CPU time per record, caught up on three brokers at 200 records/s (µs)"
+    ),
     ("broker_faults", "Dead host, longest wait (s)"): "Longest `produce()` when a broker's host dies (s)",
 }
 # {heading in the README: {heading on the performance page: format of its figure}}

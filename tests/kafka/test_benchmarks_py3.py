@@ -89,6 +89,7 @@ def test_cluster_scenarios_run_on_their_python(kafka, tmpdir):
     assert main(options) == 0
     saved = report.load(path)
     assert all(saved["results"]["cluster-200"].values()) and all(saved["results"]["cluster-200-python313"].values())
+    assert "200 records/s, consume_until_closed() on Python 3.13 (p50 ms)" in "".join(rst(saved))
     assert provenance.machine_of(saved, "cluster-200") == saved["machine"]
     own = provenance.machine_of(saved, "cluster-200-python313")
     assert own["python"].startswith("3.13.") and own["records"] == "compiled"
@@ -215,9 +216,9 @@ def test_readme_has_one_figure_per_client_and_cost(tmpdir):
         comparison(fault + ", longest wait", [seconds], "aiokafka", [40])
         for fault, seconds in (("Dead host", 30), ("Dead host with fast_failover", 8), ("Slow broker", 12))
     ]
-    readme, _ = publish(tmpdir, (MACHINE, {"live-500": clients}), suites={"broker_faults": {"rows": rows}})
+    readme, _ = publish(tmpdir, (MACHINE, {"cluster-200": clients}), suites={"broker_faults": {"rows": rows}})
     assert readme.count("\n|") == 4
-    assert "500 records/s (µs) | 80 |  |  |" in readme
+    assert "200 records/s (µs) | 80 |  |  |" in readme
     assert "host dies (s) [1] | 30 | 40 |  |" in readme
 
 
@@ -229,12 +230,13 @@ def test_row_has_each_median_once_and_the_ratio_to_the_best_peer(tmpdir):
         "dispatch-floor": rounds("cpu_us", *[5] * 5),
         "kiel-fetch-interval": rounds("cpu_us", 1, 2, 9, 8, 20),
     }
-    readme, tables = publish(tmpdir, (MACHINE, {"live-500": clients}))
-    assert "| 30 | 60 | 10 (blocking) |" in readme
-    assert "kiel aiokafka confluent (blocking) floor ratio" in tables
-    assert "(CPU µs/record) 30 60 10 5.0 3.0 (1.2–4.0) =" in tables
+    _, tables = publish(tmpdir, (MACHINE, {"live-500": clients}))
+    assert "kiel kiel (interval) aiokafka confluent (blocking) floor ratio" in tables
+    assert "(CPU µs/record) 30 8.0 60 10 5.0 3.0 (1.2–4.0) =" in tables
     assert "(CPU µs/record) 8.0 0.27 (0.10–0.40) =" in tables
     assert tables.count(" 30 ") == 1
+    readme, _ = publish(tmpdir, (MACHINE, {"cluster-200": clients}))
+    assert "| 30 | 60 | 10 (blocking) |" in readme
 
 
 def test_suite_comparisons_with_one_label_share_a_row_and_its_note(tmpdir):
@@ -264,8 +266,8 @@ def test_inconclusive_comparison_is_not_published(tmpdir):
     clients["kiel"] = rounds("cpu_us", *[10] * 5)
     row = comparison("noisy suite", noisy, "aiokafka", [10] * 5)
     report.save(str(tmpdir.join("results.json")), MACHINE, {}, {"avro": {"rows": [row]}})
-    readme, tables = publish(tmpdir, (MACHINE, {"live-500": clients}))
-    assert "500 records/s" not in readme + tables and "noisy suite" not in tables
+    readme, tables = publish(tmpdir, (MACHINE, {"cluster-200": clients}))
+    assert "200 records/s" not in readme + tables and "noisy suite" not in tables
 
 
 def test_expected_spread_is_published(tmpdir):
@@ -274,10 +276,10 @@ def test_expected_spread_is_published(tmpdir):
     assert "recovery (s) 10 10 1.000 (0.10–3.0), inconclusive" in tables
 
 
-@pytest.mark.parametrize("rate, is_marked", [(490, False), (400, True)])
+@pytest.mark.parametrize("rate, is_marked", [(196, False), (160, True)])
 def test_live_run_that_missed_its_rate_has_a_footnote(tmpdir, rate, is_marked):
     runs = [{"rate": rate, "cpu_us": 400, "seconds": 2}]
-    for page in publish(tmpdir, (MACHINE, {"live-500": {"kiel": runs}})):
+    for page in publish(tmpdir, (MACHINE, {"cluster-200": {"kiel": runs}})):
         assert (MISSED_RATE in page) == is_marked
 
 
