@@ -148,9 +148,14 @@ def confirm(args: argparse.Namespace, question: str) -> None:
         return
     if not sys.stdin.isatty():
         raise UsageError("%s Cannot prompt because stdin is not a terminal; pass --yes to confirm." % question)
-    sys.stderr.write("%s [y/N] " % question)
-    sys.stderr.flush()
-    if interruptible(sys.stdin.readline).strip().lower() not in ("y", "yes"):
+
+    def ask() -> str:
+        # Ctrl-C may follow the prompt at once, so the signal handler must already be in place.
+        sys.stderr.write("%s [y/N] " % question)
+        sys.stderr.flush()
+        return sys.stdin.readline()
+
+    if interruptible(ask).strip().lower() not in ("y", "yes"):
         raise UsageError("cancelled; nothing was changed")
 
 
