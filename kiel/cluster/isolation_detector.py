@@ -36,8 +36,9 @@ QUIET_LISTING_SECONDS = 120.0
 # The shortest interval between checks for produce errors. The first error may precede the election.
 FAILED_WRITES_SECONDS = 5.0
 
-# A confirmation asks a second witness if it cannot reach the first, which may be restarting.
+# A confirmation asks a second witness if the first fails, or has not responded after WITNESS_PATIENCE seconds.
 CONFIRMING_WITNESSES = 2
+WITNESS_PATIENCE = 0.5
 
 # Without a response in this time, the caller trusts the leader.
 CONFIRM_SECONDS = 3.0
@@ -62,7 +63,7 @@ class IsolationDetector(object):
     ):
         # type: (...) -> None
         self.running = {}  # type: Dict[int, Future[None]]
-        self.confirmations = set()  # type: Set[Future[None]]
+        self.confirmations = set()  # type: Set[Future[Any]]
         self._pool = pool
         self._topics = topics
         self._list_brokers = list_brokers
@@ -87,27 +88,38 @@ class IsolationDetector(object):
     def confirm_leader(self, broker_id, topics):
         # type: (int, List[str]) -> Any
         """Apply any successors that a witness names, before the caller relies on where the broker's logs end."""
-        confirming = self._confirm(broker_id, topics)
-        self.confirmations.add(confirming)
-        confirming.add_done_callback(self.confirmations.discard)
+        witnesses = [each for each in self._pool.by_readiness() if each != broker_id]
+        confirming = futures.first_answer(
+            witnesses[:CONFIRMING_WITNESSES],
+            lambda witness: self._start_confirmation(witness, topics),
+            lambda witness: WITNESS_PATIENCE,
+            lambda late: None,
+        )
         try:
             yield futures.within(CONFIRM_SECONDS, confirming)
         except gen.TimeoutError:
             log.debug("no other broker has confirmed that broker %d is the leader", broker_id)
 
+    def _start_confirmation(self, witness, topics):
+        # type: (int, List[str]) -> Future[Any]
+        confirming = self._confirm(witness, topics)  # type: Future[Any]
+        self.confirmations.add(confirming)
+        confirming.add_done_callback(self.confirmations.discard)
+        return confirming
+
     @gen.coroutine
-    def _confirm(self, broker_id, topics):
+    def _confirm(self, witness, topics):
         # type: (int, List[str]) -> Any
-        witnesses = [each for each in self._pool.by_readiness() if each != broker_id]
-        for witness in witnesses[:CONFIRMING_WITNESSES]:
-            shared = self._pool.connected(witness)
-            # The caller waits, so this request must not follow a long poll.
-            lane = WITNESS_LANE if shared is None or shared.pending else None
-            try:
-                yield self._learn_successors(witness, topics, lane)
-                return
-            except KielError as error:
-                log.debug("cannot get the leaders from broker %d: %s", witness, error)
+        """Return (`witness`, None or its error)."""
+        shared = self._pool.connected(witness)
+        # The caller waits, so this request must not follow a long poll.
+        lane = WITNESS_LANE if shared is None or shared.pending else None
+        try:
+            yield self._learn_successors(witness, topics, lane)
+        except KielError as error:
+            log.debug("cannot get the leaders from broker %d: %s", witness, error)
+            raise gen.Return((witness, error))
+        raise gen.Return((witness, None))
 
     def _suspect(self, broker_id, interval, check):
         # type: (int, float, Callable[[int], Future[None]]) -> None
