@@ -7,11 +7,14 @@ import statistics
 import sys
 
 import pytest
+import tornado
 from tornado import gen
 
 import kiel
 from kiel.connection.connection import Connection
 from tests.support.embedded import embedded_cluster
+
+pytestmark = pytest.mark.skipif(tornado.version_info < (6,), reason="Tornado 5 resumes coroutines in other iterations")
 
 WARM_UP = 6
 SAMPLES = 9
