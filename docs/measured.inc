@@ -1,23 +1,31 @@
 .. begin machine
 
-Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (CPU model not recorded).
+Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 23, model 1).
 
 .. end machine
 
 .. begin tuning
 
-===============================  =====================  ===================  =============  ================
-\                                ``fetch_interval_ms``                ratio  ``min_bytes``             ratio
-===============================  =====================  ===================  =============  ================
-500 records/s (CPU µs/record)                      130     0.32 (0.25–0.34)             73  0.18 (0.15–0.23)
-5,000 records/s (CPU µs/record)                     16     0.15 (0.14–0.16)             14  0.13 (0.11–0.14)
-500 records/s (p50 ms)                              12           17 (16–19)             27        40 (36–46)
-5,000 records/s (p50 ms)                            13        8.2 (4.0–8.7)             15      9.6 (4.7–10)
-500 records/s (p99 ms)                              23          19 (4.5–28)             52        43 (10–94)
-Idle group member (CPU ms/s)                       2.1  1.1 (0.97–1.1), tie             11     5.4 (4.6–5.7)
-===============================  =====================  ===================  =============  ================
+==============================================  =====================  ======================  =============  ================
+\                                               ``fetch_interval_ms``                   ratio  ``min_bytes``             ratio
+==============================================  =====================  ======================  =============  ================
+Three brokers, 10 records/s (CPU µs/record)                     1,800   1.032 (0.97–1.1), tie          2,700     1.5 (1.4–1.6)
+Three brokers, 200 records/s (CPU µs/record)                      530        0.80 (0.71–0.83)            260  0.39 (0.36–0.42)
+Three brokers, 2,000 records/s (CPU µs/record)                     70        0.33 (0.32–0.42)             37  0.18 (0.17–0.22)
+Three brokers, 10 records/s (p50 ms)                              1.6  0.95 (0.91–1.006), tie             54        32 (30–33)
+Three brokers, 200 records/s (p50 ms)                              11           7.8 (6.6–8.1)             28        20 (18–21)
+Three brokers, 2,000 records/s (p50 ms)                            17           1.8 (1.2–1.9)             32     3.5 (2.3–3.6)
+500 records/s (CPU µs/record) [1]                                 130        0.32 (0.25–0.34)             73  0.18 (0.15–0.23)
+5,000 records/s (CPU µs/record) [1]                                16        0.15 (0.14–0.16)             14  0.13 (0.11–0.14)
+500 records/s (p50 ms) [1]                                         12              17 (16–19)             27        40 (36–46)
+5,000 records/s (p50 ms) [1]                                       13           8.2 (4.0–8.7)             15      9.6 (4.7–10)
+500 records/s (p99 ms) [1]                                         23             19 (4.5–28)             52        43 (10–94)
+Idle group member (CPU ms/s) [1]                                  2.1     1.1 (0.97–1.1), tie             11     5.4 (4.6–5.7)
+==============================================  =====================  ======================  =============  ================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.19.0.
+
+[1] Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end tuning
 
@@ -34,30 +42,53 @@ ManagedConsumer (CPU µs/record)             3.4       5.9  0.58 (0.55–0.67)
 consume_until_closed() (CPU µs/record)      3.5       5.8  0.60 (0.59–0.64)
 ======================================  =======  ========  ================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end consume-loop
 
 .. begin live
 
-=======================================================  ====  ========  ====================  =====  ====================
-\                                                        kiel  aiokafka  confluent (blocking)  floor                 ratio
-=======================================================  ====  ========  ====================  =====  ====================
-500 records/s (CPU µs/record)                             410       480                   110    210         3.9 (3.5–4.6)
-5,000 records/s (CPU µs/record)                           110       110                    52     76         2.1 (1.8–2.3)
-500 records/s, consume_until_closed() (CPU µs/record)     450       480                               0.94 (0.94–1.1), tie
-5,000 records/s, consume_until_closed() (CPU µs/record)   130       120                                1.1 (0.81–1.1), tie
-500 records/s (p50 ms)                                   0.69      0.78                  0.55   0.62         1.3 (1.1–1.4)
-5,000 records/s (p50 ms)                                  1.6       1.6                  0.87    1.3         1.8 (1.6–2.3)
-500 records/s, consume_until_closed() (p50 ms)           0.74      0.70                                  1.048 (1.048–1.1)
-5,000 records/s, consume_until_closed() (p50 ms)          1.9       1.4                                      1.4 (1.3–2.9)
-500 records/s (p99 ms)                                    1.2       1.3                   1.4    2.3  0.90 (0.81–1.1), tie
-5,000 records/s, consume_until_closed() (p99 ms)          5.3       3.4                                      1.6 (1.2–2.6)
-=======================================================  ====  ========  ====================  =====  ====================
+=======================================================  ====  ===============  ========  ====================  =====  ====================
+\                                                        kiel  kiel (interval)  aiokafka  confluent (blocking)  floor                 ratio
+=======================================================  ====  ===============  ========  ====================  =====  ====================
+500 records/s (CPU µs/record)                             410              130       480                   110    210         3.9 (3.5–4.6)
+5,000 records/s (CPU µs/record)                           110               16       110                    52     76         2.1 (1.8–2.3)
+500 records/s, consume_until_closed() (CPU µs/record)     450                        480                               0.94 (0.94–1.1), tie
+5,000 records/s, consume_until_closed() (CPU µs/record)   130                        120                                1.1 (0.81–1.1), tie
+500 records/s (p50 ms)                                   0.69               12      0.78                  0.55   0.62         1.3 (1.1–1.4)
+5,000 records/s (p50 ms)                                  1.6               13       1.6                  0.87    1.3         1.8 (1.6–2.3)
+500 records/s, consume_until_closed() (p50 ms)           0.74                       0.70                                  1.048 (1.048–1.1)
+5,000 records/s, consume_until_closed() (p50 ms)          1.9                        1.4                                      1.4 (1.3–2.9)
+500 records/s (p99 ms)                                    1.2               23       1.3                   1.4    2.3  0.90 (0.81–1.1), tie
+5,000 records/s, consume_until_closed() (p99 ms)          5.3                        3.4                                      1.6 (1.2–2.6)
+=======================================================  ====  ===============  ========  ====================  =====  ====================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end live
+
+.. begin cluster
+
+=========================================================================================  =====  ===============  ========  ====================  =====================
+\                                                                                           kiel  kiel (interval)  aiokafka  confluent (blocking)                  ratio
+=========================================================================================  =====  ===============  ========  ====================  =====================
+Three brokers, 10 records/s (CPU µs/record)                                                1,800            1,800       850                   200           9.0 (8.8–10)
+Three brokers, 200 records/s (CPU µs/record)                                                 660              530       620                   120          5.3 (5.2–5.6)
+Three brokers, 2,000 records/s (CPU µs/record)                                               210               70       200                    63          3.3 (2.6–4.0)
+Three brokers, 200 records/s, consume_until_closed() on Python 3.13 (CPU µs/record) [1]      740                        620                                1.2 (1.2–1.3)
+Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (CPU µs/record) [1]    210                        200                              1.1 (1.039–1.1)
+Three brokers, 10 records/s (p50 ms)                                                         1.7              1.6       1.7                   1.3          1.2 (1.2–1.4)
+Three brokers, 200 records/s (p50 ms)                                                        1.4               11       1.4                   1.1          1.3 (1.2–1.3)
+Three brokers, 2,000 records/s (p50 ms)                                                      9.3               17       7.4                   5.4        1.7 (1.041–2.6)
+Three brokers, 200 records/s, consume_until_closed() on Python 3.13 (p50 ms) [1]             1.4                        1.4                        1.011 (0.99–1.1), tie
+Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (p50 ms) [1]            10                        7.4                                1.4 (1.2–1.6)
+=========================================================================================  =====  ===============  ========  ====================  =====================
+
+Measured on 2027-01-04 with kiel 0.19.0.
+
+[1] Measured on 2027-01-04 with kiel 0.19.0, compiled record codec; aiokafka 0.15.0, tornado 6.6.2, orjson 3.13.0; Python 3.13.16 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 23, model 1).
+
+.. end cluster
 
 .. begin service-cpu
 
@@ -74,7 +105,7 @@ Produce and await one at a time         170                    230              
 Produce transactions of ten             100                    130                  170                                        81         1.3 (1.2–1.5)
 =====================================  ====  ===========  ========  ===================  ==================  ====================  ====================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end service-cpu
 
@@ -100,7 +131,7 @@ Produce 1 kB values over a 20 ms link    110,000                 35,000         
 Produce transactions of 10,000         1,200,000                                                           700,000                      1.7 (1.6–1.7)
 =====================================  =========  ===========  ========  ===================  ====================  ============  ===================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end bulk
 
@@ -114,7 +145,7 @@ Produce and consume 200 records/s (p50)        0.82      0.80                 0.
 Produce 500 records/s over a 20 ms link (p50)    24        32                                                             31     0.76 (0.75–0.78)
 =============================================  ====  ========  ===================  ==================  ====================  ===================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end latency
 
@@ -127,21 +158,21 @@ Consume in a web server (event-loop lag, p99)   1.2          4.6        63      
 Consume in a web server (HTTP response, p99)    2.1          7.6        61                   12                   16  0.17 (0.13–0.41)
 =============================================  ====  ===========  ========  ===================  ===================  ================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end lag
 
 .. begin resources
 
-============================  ====  ===========  ========  ===================  ====================  ============  ================
-\                             kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python             ratio
-============================  ====  ===========  ========  ===================  ====================  ============  ================
-Import the client (ms)          99                     61                                        5.6                      18 (17–18)
-Consume (peak MiB)              42           46        52                   92                    88            67  0.80 (0.79–0.93)
-Idle group member (CPU ms/s)   2.0                    2.5                  1.0                                         2.0 (1.8–2.0)
-============================  ====  ===========  ========  ===================  ====================  ============  ================
+============================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
+\                             kiel  kiel (pure)  kiel (interval)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python             ratio
+============================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
+Import the client (ms)          99                                      61                                        5.6                      18 (17–18)
+Consume (peak MiB)              42           46                         52                   92                    88            67  0.80 (0.79–0.93)
+Idle group member (CPU ms/s)   2.0                           2.1       2.5                  1.0                                         2.0 (1.8–2.0)
+============================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end resources
 
@@ -158,7 +189,7 @@ Produce bursts, unsampled trace (CPU µs/record)                        11 (11�
 Produce bursts, sampled trace (CPU µs/record)                          55 (54–56)
 ===============================================  ================================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end scaling
 
@@ -170,7 +201,7 @@ Measured on 2027-01-04 with kiel 0.18.0.
 Offset records, consuming 500 records/s from 6 partitions (records/s)    60           1.2  50 (49–50)
 =====================================================================  ====  ============  ==========
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end offset_records
 
@@ -185,7 +216,7 @@ Produce pydantic models (µs)    27                     27   0.997 (0.97–1.1),
 Consume pydantic models (µs)    12                     35        0.36 (0.33–0.42)
 ============================  ====  =====================  ======================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end avro
 
@@ -204,7 +235,7 @@ limit 2,000: throughput (records/s)    2,300,000          660,000               
 limit 2,000: CPU time per record (µs)       0.22             0.71            0.31 (0.31–0.32)
 =====================================  =========  ===============  =====  ===================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end share_group
 
@@ -227,7 +258,7 @@ WebSocket, 1,000 resuming pages: longest live delay (ms)   330              300 
 WebSocket, 1,000 new pages: longest live delay (ms)        330              300  1.1 (0.95–1.3), tie
 ========================================================  ====  ===============  ===================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end browser_streams
 
@@ -242,7 +273,7 @@ Slow broker, longest wait (s)                              12       5.9         
 Slow broker, median wait (s)                              4.8       4.5               18                      1.1 (1.1–1.1)
 ==============================================  =============  ========  ===============  ===============  ================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end broker_faults
 
@@ -257,7 +288,7 @@ Awaited produce, 500 requests/s (s)     0.11      0.49             0.14        0
 Produce and flush, 500 requests/s (s)   0.51      0.93             0.42           1.2 (1.1–1.8)
 =====================================  =====  ========  ===============  ======================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end outage_recovery
 
@@ -274,7 +305,7 @@ Kafka 4.4.0, batches of 100 (µs)                  19            25             
 Kafka 4.4.0, live at 100 records/s (µs)        1,400           930                 1.5 (1.1–3.6)
 =============================================  =====  ============  ==========  ================
 
-Measured on 2027-01-04 with kiel 0.18.0. The clients ran on Python 2.7.18 (no PGO), with tornado 5.1.1, kazoo 2.9.0, python-snappy 0.6.0, crc32c 2.2.post0, kafka-python 2.0.6.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model. The clients ran on Python 2.7.18 (no PGO), with tornado 5.1.1, kazoo 2.9.0, python-snappy 0.6.0, crc32c 2.2.post0, kafka-python 2.0.6.
 
 .. end python27
 
@@ -292,7 +323,7 @@ Catch-up, 100 orders/s (s)                             0.22      0.20      1.1 (
 Catch-up on Python 2.7, 50 orders/s (s)    0.36 (0.36–0.46)
 =========================================  ================  ========  =======================
 
-Measured on 2027-01-04 with kiel 0.18.0.
+Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end shop
 
@@ -305,7 +336,6 @@ Measured on 2027-01-04 with kiel 0.18.0.
 - Bulk consuming (records/s): kiel 7,600,000; aiokafka 810,000; confluent (asyncio) 1,600,000; confluent (blocking) 1,900,000; kafka-python 190,000
 - Bulk producing (records/s): kiel 2,400,000; aiokafka 150,000; confluent (blocking) 1,300,000; kafka-python 53,000
 - Backlog with keys and headers, CPU time (µs/record): kiel 3.2; aiokafka 5.8
-- Live traffic at 500 records/s, CPU time (µs/record): kiel 410; aiokafka 480
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 170; aiokafka 230; confluent (asyncio) 370
 
 **kiel ties**
@@ -316,7 +346,8 @@ Measured on 2027-01-04 with kiel 0.18.0.
 
 **kiel is slower**
 
-- Live traffic at 500 records/s, CPU time (µs/record): kiel 410; confluent (blocking) 110
+- Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 1,800; aiokafka 850; confluent (blocking) 200
+- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 660; aiokafka 620; confluent (blocking) 120
 - ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 1.9; aiokafka 1.4
 - ``process()``, CPU time (µs/record): kiel 15; aiokafka 11; confluent (asyncio) 9.4; confluent (blocking) 3.9
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 170; confluent (thread) 130; confluent (blocking) 79
