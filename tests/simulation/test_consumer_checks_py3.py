@@ -1,5 +1,7 @@
 """The checks of deliveries and commits reject a history that breaks their guarantee, and exempt only what they must."""
 
+import types
+
 import pytest
 
 from tests.simulation import consumer_events as events
@@ -15,6 +17,7 @@ from tests.simulation.history import (
     Log,
     Truncation,
 )
+from tests.simulation.workloads.announcements import Announcements
 from tests.support.consumer_histories import TP, history_of, kinds, log_of
 
 
@@ -283,3 +286,17 @@ def test_assignments_must_be_valid_and_balanced(assignor, first, second, expecte
     partitions = {"a": [("orders", each) for each in first], "b": [("orders", each) for each in second]}
     history.assignments = [events.Assignment(1, assignor, {"a": ["orders"], "b": ["orders"]}, partitions)]
     assert [violation.kind for violation in check(history, assignments.CHECKS)] == expected
+
+
+def test_late_rebalance_callback_does_not_withdraw_newer_partitions():
+    violations = []
+    history = types.SimpleNamespace(violate=lambda kind, text: violations.append(kind))
+    announcements = Announcements(types.SimpleNamespace(name="a", world=types.SimpleNamespace(history=history)))
+    earlier, later = {("t", 0)}, {("t", 0), ("t", 1)}
+    announcements.assigned(later)
+    announcements.succeeded(later)
+    announcements.succeeded(earlier)
+    for partition in 1, 2:
+        announcements.call_started("t", None)
+        announcements.call_returned("t", [types.SimpleNamespace(topic="t", partition=partition)])
+    assert violations == ["unassigned partition delivered"]

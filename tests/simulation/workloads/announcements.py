@@ -22,7 +22,8 @@ class Announcements:
         self._accept(self._accepted)
 
     def succeeded(self, new):
-        self._accept(new)
+        # A callback that kiel has stopped waiting for may finish after its successor.
+        self._accept(self._accepted.union(new))
 
     def revoked(self, tps):
         if not tps <= self.partitions:
