@@ -114,7 +114,12 @@ class OperatedService(Operation):
 
     async def until_started(self):
         """With "latest", a group has no guarantee for a topic or partition that precedes its start."""
-        await self.until(lambda: self.consumers and self._statuses(), "the member to start")
+
+        def is_running():
+            # A member that is closing would not notice a new topic.
+            return self.consumers and not self.consumer.closing and self._statuses()
+
+        await self.until(is_running, "the member to start")
 
     # The member
 
