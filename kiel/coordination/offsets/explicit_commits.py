@@ -5,7 +5,7 @@ from tornado import gen
 from kiel import clock, futures
 from kiel.cluster.deadline_errors import timed_out
 from kiel.coordination.offsets.commit_sender import UNCONFIRMED
-from kiel.coordination.offsets.commits import is_passing
+from kiel.coordination.offsets.retry_policy import backoff_or_raise
 from kiel.exc import DeadlineError
 
 if False:  # Python 2.7 has no typing module.
@@ -88,13 +88,8 @@ class ExplicitCommits(object):
             failed = [results[tp] for tp in sorted(offsets)]
             if not failed:
                 return
-            for error in failed:
-                if not is_passing(error):
-                    raise error
-            pause = self._group.tasks.backoff(attempt)
+            pause = backoff_or_raise(self._group, operation, failed, attempt, began, seconds)
             attempt += 1
-            if self._group.client.cluster.stopped or clock.now() + pause > began + seconds:
-                raise timed_out(operation, began, failed[0])
             yield self._sender.backoff.wait(failed[0], pause, began + seconds)
 
     def confirm(self, offsets, number):

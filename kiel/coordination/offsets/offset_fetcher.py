@@ -3,8 +3,7 @@
 from tornado import gen
 
 from kiel import clock, futures
-from kiel.cluster.deadline_errors import timed_out
-from kiel.coordination.offsets.commits import is_passing
+from kiel.coordination.offsets.retry_policy import backoff_or_raise
 from kiel.coordination.shared_backoff import SharedBackoff
 from kiel.exc import KielError
 
@@ -27,6 +26,7 @@ class OffsetFetcher(object):
     def fetch(self, tps, seconds):
         # type: (Collection[TP], float) -> Any
         """Return {tp: the Committed, or None}. Raise a non-retriable error, or DeadlineError after `seconds`."""
+        operation = "offset fetch for group %s" % self._group.name
         found = {}  # type: Dict[TP, Any]
         attempt = 0
         began = clock.now()
@@ -37,13 +37,8 @@ class OffsetFetcher(object):
             found.update({tp: results[tp] for tp in missing if not isinstance(results[tp], KielError)})
             if not failed:
                 raise gen.Return(found)
-            for error in failed:
-                if not is_passing(error):
-                    raise error
-            pause = self._group.tasks.backoff(attempt)
+            pause = backoff_or_raise(self._group, operation, failed, attempt, began, seconds)
             attempt += 1
-            if self._group.client.cluster.stopped or clock.now() + pause > began + seconds:
-                raise timed_out("offset fetch for group %s" % self._group.name, began, failed[0])
             yield self._backoff.wait(failed[0], pause, began + seconds)
 
     @futures.delegating
