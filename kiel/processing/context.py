@@ -124,11 +124,15 @@ class ProcessingContext:
 
 @dataclasses.dataclass(eq=False)
 class Source:
-    """One assignment of a source partition. ``committed`` is its committed offset, if any, while it is LOADED."""
+    """One assignment of a source partition. ``committed`` is its committed offset, if any, while it is LOADED.
+
+    Once it is revoked, ``drain_end`` is the time until which the revocation waits for its handlers.
+    """
 
     state: str = LOADING
     committed: Optional[Committed] = None
     is_revoked: bool = False
+    drain_end: float = float("inf")
 
 
 class GroupProcessingContext(ProcessingContext):
