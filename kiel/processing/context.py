@@ -126,7 +126,7 @@ class ProcessingContext:
 class Source:
     """One assignment of a source partition. ``committed`` is its committed offset, if any, while it is LOADED.
 
-    Once it is revoked, ``drain_end`` is the time until which the revocation waits for its handlers.
+    Once it is revoked, ``drain_end`` is the deadline of its handlers, and later that of its `on_failure` callbacks.
     """
 
     state: str = LOADING

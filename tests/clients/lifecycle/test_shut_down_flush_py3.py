@@ -81,18 +81,22 @@ def managed(**options):
 
 
 @pytest.mark.parametrize(
-    "create, options, event, seconds, is_native",
+    "create, options, event, seconds, caller",
     [
-        (grouped, {}, "close", 23.2, True),
-        (managed, {}, "join", 29, True),
-        (managed, {"rebalance_drain_ms": 5000}, "join", 5.2, True),
+        (grouped, {}, "close", 23.2, "native"),
+        (managed, {}, "join", 29, "native"),
+        (managed, {"rebalance_drain_ms": 5000}, "join", 5.2, "native"),
         # A gen.coroutine first waits for a second, so less of the drain is left for its flush.
-        (managed, {}, "close", 25.95, False),
+        (managed, {}, "close", 25.95, "gen.coroutine"),
         # The shutdown's own revocation has only a second to drain.
-        (managed, {"max_poll_interval_ms": 8000, "session_timeout_ms": 6000}, None, 0, True),
+        (managed, {"max_poll_interval_ms": 8000, "session_timeout_ms": 6000}, None, 0, "native"),
+        # A revocation waits 3 s for on_failure, and then continues without it.
+        (grouped, {}, "close", 2.8, "on_failure"),
+        (managed, {}, "join", 2, "on_failure"),
+        (managed, {}, "join", 5, "on_failure"),
     ],
 )
-def test_flush_ends_before_a_revocation_cancels_the_handler(create, options, event, seconds, is_native, logbook):
+def test_flush_ends_before_a_revocation_cancels_the_handler(create, options, event, seconds, caller, logbook):
     continued = []
 
     async def main(world):
@@ -110,12 +114,18 @@ def test_flush_ends_before_a_revocation_cancels_the_handler(create, options, eve
             yield kiel.shut_down(consumer, producer)
             continued.append(record.offset)
 
-        async def handle(record):
+        async def handle(record, error=None):
             for step in steps(record):
                 await step
 
+        def fail(record):
+            raise ValueError("invalid order")
+
         await producer.connect()
-        running = consumer.process(handle if is_native else gen.coroutine(steps))
+        if caller == "on_failure":
+            running = consumer.process(fail, max_attempts=1, on_failure=handle)
+        else:
+            running = consumer.process(handle if caller == "native" else gen.coroutine(steps))
         await asyncio.sleep(10)
         (record,) = world.cluster.feed("orders", 3, 1)
         await has_started.wait()
@@ -131,6 +141,7 @@ def test_flush_ends_before_a_revocation_cancels_the_handler(create, options, eve
     simulate(main)
     logbook.allow("records are unsent")
     logbook.allow("NOT_ENOUGH_REPLICAS")
+    logbook.allow("invalid order")
 
 
 @pytest.mark.parametrize("partition, unsent", [(0, 1), (3, 0)], ids=["revoked", "retained"])
