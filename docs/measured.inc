@@ -15,17 +15,16 @@ Three brokers, 2,000 records/s (CPU µs/record)                     70        0.
 Three brokers, 10 records/s (p50 ms)                              1.6  0.95 (0.91–1.006), tie             54        32 (30–33)
 Three brokers, 200 records/s (p50 ms)                              11           7.8 (6.6–8.1)             28        20 (18–21)
 Three brokers, 2,000 records/s (p50 ms)                            17           1.8 (1.2–1.9)             32     3.5 (2.3–3.6)
-500 records/s (CPU µs/record) [1]                                 130        0.32 (0.25–0.34)             73  0.18 (0.15–0.23)
-5,000 records/s (CPU µs/record) [1]                                16        0.15 (0.14–0.16)             14  0.13 (0.11–0.14)
-500 records/s (p50 ms) [1]                                         12              17 (16–19)             27        40 (36–46)
-5,000 records/s (p50 ms) [1]                                       13           8.2 (4.0–8.7)             15      9.6 (4.7–10)
-500 records/s (p99 ms) [1]                                         23             19 (4.5–28)             52        43 (10–94)
-Idle group member (CPU ms/s) [1]                                  2.1     1.1 (0.97–1.1), tie             11     5.4 (4.6–5.7)
+500 records/s (CPU µs/record)                                     110        0.25 (0.22–0.25)             62  0.14 (0.12–0.14)
+5,000 records/s (CPU µs/record)                                    15        0.12 (0.12–0.18)             13  0.11 (0.11–0.16)
+500 records/s (p50 ms)                                             12             17 (8.7–18)             27        40 (19–43)
+5,000 records/s (p50 ms)                                           13           7.1 (3.4–7.4)             15     8.5 (4.1–8.7)
+500 records/s (p99 ms)                                             22             21 (3.6–22)             52       50 (8.0–52)
+5,000 records/s (p99 ms)                                           24           5.8 (2.2–6.6)             28     6.9 (2.6–7.9)
+Idle group member (CPU ms/s)                                      1.6  1.032 (0.999–1.1), tie            6.0     3.9 (3.6–4.0)
 ==============================================  =====================  ======================  =============  ================
 
 Measured on 2027-01-04 with kiel 0.19.0.
-
-[1] Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end tuning
 
@@ -34,36 +33,38 @@ Measured on 2027-01-04 with kiel 0.19.0.
 ======================================  =======  ========  ================
 \                                          kiel  aiokafka             ratio
 ======================================  =======  ========  ================
-GroupedConsumer (records/s)             280,000   170,000     1.6 (1.5–1.8)
-ManagedConsumer (records/s)             290,000   170,000     1.7 (1.5–1.8)
-consume_until_closed() (records/s)      290,000   170,000     1.7 (1.6–1.7)
-GroupedConsumer (CPU µs/record)             3.5       5.8  0.61 (0.56–0.66)
-ManagedConsumer (CPU µs/record)             3.4       5.9  0.58 (0.55–0.67)
-consume_until_closed() (CPU µs/record)      3.5       5.8  0.60 (0.59–0.64)
+GroupedConsumer (records/s)             200,000   120,000     1.6 (1.6–1.7)
+ManagedConsumer (records/s)             200,000   120,000     1.6 (1.6–1.6)
+consume_until_closed() (records/s)      200,000   130,000     1.6 (1.5–1.6)
+GroupedConsumer (CPU µs/record)             5.0       8.0  0.63 (0.61–0.64)
+ManagedConsumer (CPU µs/record)             5.0       8.1  0.62 (0.61–0.64)
+consume_until_closed() (CPU µs/record)      5.1       8.0  0.64 (0.62–0.65)
 ======================================  =======  ========  ================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-04 with kiel 0.19.0.
 
 .. end consume-loop
 
 .. begin live
 
-=======================================================  ====  ===============  ========  ====================  =====  ====================
-\                                                        kiel  kiel (interval)  aiokafka  confluent (blocking)  floor                 ratio
-=======================================================  ====  ===============  ========  ====================  =====  ====================
-500 records/s (CPU µs/record)                             410              130       480                   110    210         3.9 (3.5–4.6)
-5,000 records/s (CPU µs/record)                           110               16       110                    52     76         2.1 (1.8–2.3)
-500 records/s, consume_until_closed() (CPU µs/record)     450                        480                               0.94 (0.94–1.1), tie
-5,000 records/s, consume_until_closed() (CPU µs/record)   130                        120                                1.1 (0.81–1.1), tie
-500 records/s (p50 ms)                                   0.69               12      0.78                  0.55   0.62         1.3 (1.1–1.4)
-5,000 records/s (p50 ms)                                  1.6               13       1.6                  0.87    1.3         1.8 (1.6–2.3)
-500 records/s, consume_until_closed() (p50 ms)           0.74                       0.70                                  1.048 (1.048–1.1)
-5,000 records/s, consume_until_closed() (p50 ms)          1.9                        1.4                                      1.4 (1.3–2.9)
-500 records/s (p99 ms)                                    1.2               23       1.3                   1.4    2.3  0.90 (0.81–1.1), tie
-5,000 records/s, consume_until_closed() (p99 ms)          5.3                        3.4                                      1.6 (1.2–2.6)
-=======================================================  ====  ===============  ========  ====================  =====  ====================
+=======================================================  ====  ===============  ========  ====================  =====  ===================
+\                                                        kiel  kiel (interval)  aiokafka  confluent (blocking)  floor                ratio
+=======================================================  ====  ===============  ========  ====================  =====  ===================
+500 records/s (CPU µs/record)                             450              110       510                   100    210        4.4 (4.4–4.8)
+5,000 records/s (CPU µs/record)                           120               15       120                    51     80        2.5 (2.1–2.5)
+500 records/s, consume_until_closed() (CPU µs/record)     580                        500                                   1.2 (1.041–1.2)
+5,000 records/s, consume_until_closed() (CPU µs/record)   140                        120                                     1.1 (1.1–1.1)
+500 records/s (p50 ms)                                   0.68               12      0.75                  0.47   0.51        1.4 (1.3–1.5)
+5,000 records/s (p50 ms)                                  1.8               13       1.7                  0.82    1.2        2.2 (1.6–2.3)
+500 records/s, consume_until_closed() (p50 ms)           0.92                       0.68                                     1.3 (1.2–1.4)
+5,000 records/s, consume_until_closed() (p50 ms)          2.5                        1.7                                     1.5 (1.3–1.5)
+500 records/s (p99 ms)                                    1.1               22       1.1                  0.79   0.87  1.3 (0.79–1.6), tie
+5,000 records/s (p99 ms)                                  4.0               24       3.7                   2.6    3.3        1.6 (1.1–1.9)
+500 records/s, consume_until_closed() (p99 ms)            1.4                        1.1                                      1.3 (1.1–51)
+5,000 records/s, consume_until_closed() (p99 ms)          4.9                        4.0                                     1.2 (1.2–1.6)
+=======================================================  ====  ===============  ========  ====================  =====  ===================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-04 with kiel 0.19.0.
 
 .. end live
 
@@ -164,15 +165,17 @@ Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. begin resources
 
-============================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
-\                             kiel  kiel (pure)  kiel (interval)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python             ratio
-============================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
-Import the client (ms)          99                                      61                                        5.6                      18 (17–18)
-Consume (peak MiB)              42           46                         52                   92                    88            67  0.80 (0.79–0.93)
-Idle group member (CPU ms/s)   2.0                           2.1       2.5                  1.0                                         2.0 (1.8–2.0)
-============================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
+================================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
+\                                 kiel  kiel (pure)  kiel (interval)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python             ratio
+================================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
+Import the client (ms)              99                                      61                                        5.6                      18 (17–18)
+Consume (peak MiB)                  42           46                         52                   92                    88            67  0.80 (0.79–0.93)
+Idle group member (CPU ms/s) [1]   1.6                           1.6       1.8                 0.79                                         2.0 (2.0–2.0)
+================================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
 
 Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+
+[1] Measured on 2027-01-04 with kiel 0.19.0.
 
 .. end resources
 
@@ -268,27 +271,27 @@ Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 \                                                        kiel  aiokafka  confluent-kafka  leader election             ratio
 ==============================================  =============  ========  ===============  ===============  ================
 Dead host, longest wait (s)                                30        40               62                   0.75 (0.38–0.75)
-Dead host with fast_failover, longest wait (s)  9.7 (8.7–9.7)                                         8.7
+Dead host with fast_failover, longest wait (s)  8.5 (8.0–9.9)                                         8.4
 Slow broker, longest wait (s)                              12       5.9               27                      2.0 (2.0–2.0)
 Slow broker, median wait (s)                              4.8       4.5               18                      1.1 (1.1–1.1)
 ==============================================  =============  ========  ===============  ===============  ================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-04 with kiel 0.19.0.
 
 .. end broker_faults
 
 .. begin outage_recovery
 
-=====================================  =====  ========  ===============  ======================
-\                                       kiel  aiokafka  confluent-kafka                   ratio
-=====================================  =====  ========  ===============  ======================
-Awaited produce, 100 requests/s (s)    0.045     0.050            0.055  0.90 (0.77–1.016), tie
-Produce and flush, 100 requests/s (s)  0.086     0.089             0.13    0.96 (0.95–1.1), tie
-Awaited produce, 500 requests/s (s)     0.11      0.49             0.14        0.78 (0.76–0.98)
-Produce and flush, 500 requests/s (s)   0.51      0.93             0.42           1.2 (1.1–1.8)
-=====================================  =====  ========  ===============  ======================
+=====================================  ====  ========  ===============  ====================
+\                                      kiel  aiokafka  confluent-kafka                 ratio
+=====================================  ====  ========  ===============  ====================
+Awaited produce, 100 requests/s (s)    0.12      0.14             0.17      0.84 (0.81–0.99)
+Produce and flush, 100 requests/s (s)  0.11      0.11             0.13  0.99 (0.75–1.1), tie
+Awaited produce, 500 requests/s (s)     1.1       1.4              1.1     0.99 (0.77–0.997)
+Produce and flush, 500 requests/s (s)  0.53       1.4              1.2      0.45 (0.34–0.59)
+=====================================  ====  ========  ===============  ====================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-04 with kiel 0.19.0.
 
 .. end outage_recovery
 
@@ -314,16 +317,16 @@ Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model. The clients
 =========================================  ================  ========  =======================
 \                                                      kiel  aiokafka                    ratio
 =========================================  ================  ========  =======================
-CPU time per order, 30 orders/s (ms)                    4.4       3.7            1.2 (1.2–1.2)
-Order to invoice (p50), 30 orders/s (ms)                5.6       5.2      1.1 (0.99–1.2), tie
-CPU time per order, 100 orders/s (ms)                   2.1       2.0          1.1 (1.045–1.1)
-Order to invoice (p50), 100 orders/s (ms)                15        15  1.000 (0.99–1.017), tie
-Highest arrival rate (orders/s)                       1,300     1,300    1.000 (0.88–1.2), tie
-Catch-up, 100 orders/s (s)                             0.22      0.20      1.1 (0.85–1.2), tie
-Catch-up on Python 2.7, 50 orders/s (s)    0.36 (0.36–0.46)
+CPU time per order, 30 orders/s (ms)                    4.1       3.6            1.1 (1.1–1.1)
+Order to invoice (p50), 30 orders/s (ms)                4.7       4.2      1.1 (0.97–1.2), tie
+CPU time per order, 100 orders/s (ms)                   2.7       2.5            1.1 (1.1–1.1)
+Order to invoice (p50), 100 orders/s (ms)                15        15      1.026 (1.015–1.034)
+Highest arrival rate (orders/s)                         990       990  1.000 (0.94–1.000), tie
+Catch-up, 100 orders/s (s)                             0.25      0.28         0.89 (0.89–0.93)
+Catch-up on Python 2.7, 50 orders/s (s)    0.52 (0.46–0.54)
 =========================================  ================  ========  =======================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-04 with kiel 0.19.0.
 
 .. end shop
 
@@ -332,7 +335,7 @@ Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 **kiel is faster**
 
 - Backlog in a web server, p99 event-loop lag (ms): kiel 1.2; aiokafka 63; aiokafka (yielding) 8.5; confluent (asyncio) 5.6
-- JSON backlog, CPU time (µs/record): kiel 3.5; aiokafka 5.8
+- JSON backlog, CPU time (µs/record): kiel 5.0; aiokafka 8.0
 - Bulk consuming (records/s): kiel 7,600,000; aiokafka 810,000; confluent (asyncio) 1,600,000; confluent (blocking) 1,900,000; kafka-python 190,000
 - Bulk producing (records/s): kiel 2,400,000; aiokafka 150,000; confluent (blocking) 1,300,000; kafka-python 53,000
 - Backlog with keys and headers, CPU time (µs/record): kiel 3.2; aiokafka 5.8
@@ -341,16 +344,16 @@ Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 **kiel ties**
 
 - Backlog with keys and headers, CPU time (µs/record): kiel 3.2; confluent (asyncio) 3.3; confluent (blocking) 3.6
-- ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 130; aiokafka 120
-- The shop's highest arrival rate (orders/s): kiel 1,300; aiokafka 1,300
+- The shop's highest arrival rate (orders/s): kiel 990; aiokafka 990
 
 **kiel is slower**
 
 - Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 1,800; aiokafka 850; confluent (blocking) 200
 - Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 660; aiokafka 620; confluent (blocking) 120
-- ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 1.9; aiokafka 1.4
+- ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 140; aiokafka 120
+- ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 2.5; aiokafka 1.7
 - ``process()``, CPU time (µs/record): kiel 15; aiokafka 11; confluent (asyncio) 9.4; confluent (blocking) 3.9
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 170; confluent (thread) 130; confluent (blocking) 79
-- The shop at 30 orders/s, CPU time (ms/order): kiel 4.4; aiokafka 3.7
+- The shop at 30 orders/s, CPU time (ms/order): kiel 4.1; aiokafka 3.6
 
 .. end summary
