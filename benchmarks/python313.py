@@ -15,7 +15,7 @@ from tests.support import cache
 
 PYTHON = os.environ.get("KIEL_PYTHON313", "python3.13")
 KIEL_REQUIRES = ["six", "javaproperties", "tornado", "kazoo", "python-snappy", "cramjam", "zstandard", "google-crc32c"]
-PACKAGES = [*KIEL_REQUIRES, "aiokafka", "orjson", "Cython", "setuptools"]
+PACKAGES = [*KIEL_REQUIRES, "aiokafka", "orjson", "Cython"]
 PRINT_MACHINE = "import json; from benchmarks import report; print(json.dumps(report.machine()))"
 
 
@@ -44,7 +44,8 @@ def _environment() -> str:
 
     def create(target: str) -> None:
         builds.run(PYTHON, "-m", "venv", target)
-        builds.run(Path(target, "bin", "python"), "-m", "pip", "install", "--quiet", *pinned)
+        # setuptools is not pinned, because the version that an older Python bundles cannot be imported on 3.13.
+        builds.run(Path(target, "bin", "python"), "-m", "pip", "install", "--quiet", "setuptools", *pinned)
 
     return os.path.join(cache.entry("bench-python313-" + cache.digest(_version(), *pinned), create), "bin", "python")
 

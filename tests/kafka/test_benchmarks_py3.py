@@ -101,6 +101,18 @@ def test_missing_python313_is_reported_with_advice(tmpdir, monkeypatch):
         pass
 
 
+def test_python313_does_not_inherit_an_old_setuptools(tmpdir, monkeypatch):
+    commands = []
+    monkeypatch.setattr(python313, "_version", lambda: "Python 3.13.0")
+    monkeypatch.setattr(python313.importlib.metadata, "version", lambda name: "1.0")
+    monkeypatch.setattr(python313.builds, "run", lambda *command: commands.append(command))
+    monkeypatch.setattr(python313.cache, "entry", lambda name, create: create(str(tmpdir)) or str(tmpdir))
+    python313._environment()
+    install = commands[-1]
+    assert "tornado==1.0" in install
+    assert "setuptools" in install and "setuptools==1.0" not in install
+
+
 def test_default_run_is_as_long_as_the_published_ones(monkeypatch):
     monkeypatch.setattr(runner.admin, "topics_of", lambda port: ["bench-6-0-100-1000-None-1-0-True-False-0"])
     name = "until-closed-live-5000"
