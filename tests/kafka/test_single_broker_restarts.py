@@ -95,6 +95,9 @@ def trial(version, running_zookeeper, logbook):
             zookeeper.stop()
     logbook.allow("no broker could be reached")
     logbook.allow("its partitions are stalled")
+    if version.startswith("0.9"):
+        # The members have no broker_version, and one's ApiVersions request can make the broker drop another's request.
+        logbook.allow("received correlation id")
 
 
 @pytest.mark.soak
