@@ -28,6 +28,7 @@ from kiel.zookeeper.link import Link
 from kiel.zookeeper.owner_cleanup import OwnerCleanup
 from kiel.zookeeper.owners import Owners
 from kiel.zookeeper.party import Party
+from kiel.zookeeper.secure_defaults import kazoo_options
 from kiel.zookeeper.session_heartbeat import BEATS
 from kiel.zookeeper.shared_set import SharedSet
 from kiel.zookeeper.validation import check_hosts, check_name, check_pairs, invalid_options
@@ -119,13 +120,14 @@ class PartitionAllocator(object):
         self._kafka_cluster_id = None
         self._other_clusters = LogOnce(log)
         seconds = settings.number("session_timeout_ms", session_timeout_ms, 100) / 1000.0
+        options = kazoo_options(zk_options)
         try:
-            self.link = Link(self.hosts, seconds, dict(zk_options or {}), self._session_changed)
+            self.link = Link(self.hosts, seconds, options, self._session_changed)
         except Exception as error:
             six.raise_from(invalid_options(error), None)
         self._bell, self._news = futures.Bell(), futures.Bell()
         groups_path = chroot + "/kiel/groups"
-        default_acl = dict(zk_options or {}).get("default_acl")
+        default_acl = options.get("default_acl")
         self._create_parents = functools.partial(shared_parents.create, self.link, groups_path, default_acl)
         self._root = "%s/%s" % (groups_path, _znode_name(self.group_name))
         self._owner_cleanup = OwnerCleanup(self.link, self._root + "/owners")

@@ -12,7 +12,7 @@ import threading
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionClosedError, NoNodeError, RolledBackError, RuntimeInconsistency
-from kazoo.protocol.serialization import CloseInstance
+from kazoo.protocol.serialization import SASL, Auth, CloseInstance, Connect
 from kazoo.protocol.states import KeeperState
 from tornado import ioloop
 from tornado.concurrent import Future
@@ -39,6 +39,10 @@ SESSION_TIMEOUT = "negotiated session timeout"
 # kazoo logs these as warnings for every attempt to connect. Link logs one warning for the whole outage instead.
 CONNECTION_ERRORS = ("Connection dropped", "Connection time-out", "Cannot resolve")
 RECONNECTING = CONNECTION_ERRORS + ("Transition to CONNECTING", "Failed connecting to Zookeeper")
+
+# kazoo logs each request at DEBUG. These contain the user's credentials or the session's password.
+SECRET_REQUESTS = (Auth, SASL, Connect)
+SESSION_PASSWORD = "session_passwd"
 
 
 class _Watch(collections.namedtuple("_Watch", ("tell", "watch"))):
@@ -308,6 +312,9 @@ class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]  # generi
             self.connection_error = _format(template, arguments)
         if template.startswith(RECONNECTING) and not self._is_new_startup_error(_format(template, arguments)):
             level = min(level, logging.INFO)
+        if SESSION_PASSWORD in template:
+            return
+        arguments = tuple(type(each).__name__ if isinstance(each, SECRET_REQUESTS) else each for each in arguments)
         self.logger.log(min(level, self.max_level), text, *arguments, **options)
 
     def _is_new_startup_error(self, message):

@@ -12,6 +12,7 @@ from kiel import clock, futures
 from kiel.exc import ClosedError, ConfigurationError, KielError, ZooKeeperError
 from kiel.zookeeper import shares
 from kiel.zookeeper.bridge import Bridge
+from kiel.zookeeper.secure_defaults import kazoo_options
 from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
 
 if False:  # Python 2.7 has no typing module.
@@ -55,8 +56,8 @@ class GroupInspector(object):
         self._is_connected = False
         self._is_started = False
         self._is_stopped = False
+        options = kazoo_options(zk_options)
         try:
-            options = dict(zk_options or {})
             self._bridge = Bridge(self._hosts, SESSION_SECONDS, options, self._state_changed, max_log_level)
         except Exception as error:
             six.raise_from(invalid_options(error), None)

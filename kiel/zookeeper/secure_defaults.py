@@ -1,0 +1,32 @@
+"""Completes ``zk_options``, because kazoo's own defaults accept any host's certificate and leave znodes writable."""
+
+import six
+from kazoo.security import CREATOR_ALL_ACL, READ_ACL_UNSAFE
+
+from kiel.exc import ConfigurationError
+from kiel.zookeeper.validation import invalid_options
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict  # noqa: F401
+
+_NO_HOST_NAME_CHECK = (
+    "kazoo cannot verify ZooKeeper's host name on Python 2.7, so any certificate from a trusted CA would be accepted. "
+    'Use Python 3, or add "check_hostname": False to zk_options to accept that'
+)
+
+
+def kazoo_options(zk_options):
+    # type: (Any) -> Dict[str, Any]
+    """Return the arguments for KazooClient, or raise ConfigurationError."""
+    try:
+        options = dict(zk_options or {})
+    except (TypeError, ValueError) as error:
+        six.raise_from(invalid_options(error), None)
+    if options.get("auth_data") or options.get("sasl_options"):
+        # Anyone may read, so that the commands need no credentials. The znodes hold no secret.
+        options.setdefault("default_acl", CREATOR_ALL_ACL + READ_ACL_UNSAFE)
+    if options.get("use_ssl") and options.get("verify_certs", True):
+        options.setdefault("check_hostname", True)
+    if six.PY2 and options.pop("check_hostname", False):
+        raise ConfigurationError(_NO_HOST_NAME_CHECK)
+    return options
