@@ -1,4 +1,4 @@
-"""Futures that return their result to its source when a cancellation discards it.
+"""Futures that tell their source whether their result has reached the application.
 
 A Future that has completed can no longer be cancelled, but asyncio may still discard its result:
 
@@ -11,12 +11,16 @@ result, which must not cause a redelivery. Calls from ``gather`` are therefore r
 
 That depends on asyncio's internals. If they are not as expected, every caller counts as ``gather``. That can redeliver
 a batch that the application has received, but cannot lose one.
+
+A Future can also be abandoned without a cancellation, so a result counts as received only once it is read. Two of
+Tornado's callbacks call ``result()`` and discard the value. They are recognized by the calling frame too.
 """
 
 import sys
+import weakref
 from concurrent.futures import CancelledError
 
-from tornado.concurrent import Future
+from tornado.concurrent import Future, is_future
 
 if sys.version_info >= (3,):
     import asyncio
@@ -27,6 +31,9 @@ if False:  # Python 2.7 has no typing module.
 
 GATHER_CLASS = "_GatheringFuture"
 GATHER_CALLBACK = "_done_callback"
+
+# {the Future of a gen.multi: whether it fails}, so that a list of n calls is examined once instead of n times
+_failing_multis = weakref.WeakKeyDictionary()  # type: weakref.WeakKeyDictionary[Future[Any], bool]
 
 
 def has_known_internals(tasks):
@@ -58,6 +65,29 @@ def is_gather_completing(caller):
     return not CAN_RECOGNIZE or _runs(caller, GATHER_CALLBACK)
 
 
+def is_tornado_discarding(caller):
+    # type: (FrameType) -> bool
+    """Whether the caller of ``result()`` is a ``gen.with_timeout`` that has timed out, or a ``gen.multi`` that fails."""
+    function = caller.f_code.co_name
+    if function not in ("error_callback", "callback") or caller.f_globals.get("__name__") != "tornado.gen":
+        return False
+    return function == "error_callback" or _is_multi_failing(caller.f_locals)
+
+
+def _is_multi_failing(variables):
+    # type: (Any) -> bool
+    """`variables` are those of the callback that collects the results of ``gen.multi``, once all are there."""
+    combined = variables["future"]
+    if combined.done():
+        return True
+    if combined not in _failing_multis:
+        children = variables["children_futs" if "children_futs" in variables else "children"]  # Tornado 6 or 5
+        _failing_multis[combined] = any(
+            is_future(each) and (each.cancelled() or each.exception() is not None) for each in children
+        )
+    return _failing_multis[combined]
+
+
 def has_pending_cancellation(task):
     # type: (Any) -> bool
     """Whether `task` will get a CancelledError when it resumes."""
@@ -69,6 +99,15 @@ def has_pending_cancellation(task):
 def _runs(frame, function):
     # type: (FrameType, str) -> bool
     return frame.f_code.co_name == function and frame.f_globals.get("__name__") == "asyncio.tasks"
+
+
+class Offer(object):
+    """A batch that belongs to the first of its Futures that is read. The others then return an empty list.
+
+    ``unread`` is the object that delivered it, until it is read or withdrawn, and otherwise None.
+    """
+
+    unread = None  # type: Any
 
 
 class Returnable(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
@@ -138,7 +177,42 @@ class Returnable(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
 
 
 class Handover(Returnable):
-    """A Returnable that also returns its result if the awaiting task is cancelled before it resumes."""
+    """A Returnable that also returns its result if the awaiting task is cancelled before it resumes.
+
+    If the result is a batch, ``offer`` is its Offer until this Future is read.
+    """
+
+    offer = None  # type: Optional[Offer]
+
+    def result(self, *timeout):
+        # type: (*Any) -> Any
+        if self.offer is not None and not is_tornado_discarding(sys._getframe(1)):
+            self.take_offer()
+        if self._waiting_task is not None:
+            self._watch_task(sys._getframe(1))
+        return Future.result(self, *timeout)
+
+    def take_offer(self):
+        # type: () -> None
+        """The application reads the result."""
+        offer = self.offer
+        assert offer is not None
+        self.offer = None
+        if offer.unread is None:
+            self.give_back = None
+            self._read_too_late()
+        offer.unread = None
+
+    def _read_too_late(self):
+        # type: () -> None
+        del Future.result(self)[:]
+
+    def return_result(self):
+        # type: () -> None
+        # Another Future's reader may be handling the batch.
+        if self.offer is None or self.offer.unread is not None:
+            self.offer = None
+            Returnable.return_result(self)
 
     def _cancelled_late(self):
         # The caller may acknowledge or close before the cancelled task resumes, so this cannot wait until then.
@@ -147,6 +221,9 @@ class Handover(Returnable):
 
     def __await__(self):
         return _Awaiting(self, Future.__await__(self))
+
+    if sys.version_info >= (3,):
+        __iter__ = __await__
 
 
 class BatchFuture(Handover):
@@ -185,6 +262,8 @@ class _Awaiting(object):
         future.is_awaited = not future.done()
         if future.is_returned:
             raise asyncio.CancelledError()
+        if future.offer is not None:  # asyncio's compiled iterator does not call result()
+            future.take_offer()
         return next(self._steps)
 
     def send(self, value):
