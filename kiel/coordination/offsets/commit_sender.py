@@ -29,6 +29,8 @@ This module then delays, omits or fails a commit if:
     (``send_when_connected``).
 17. The client has closed, or the deadline of an explicit or final commit has passed.
 
+A commit that is too large for the coordinator is sent again in parts (``_send_in_parts``).
+
 A DEBUG line gives the outcome of each commit that reaches this module, or the reason why it was not sent.
 """
 
@@ -39,6 +41,7 @@ from tornado import gen, locks
 from kiel import clock, futures
 from kiel.coordination.offsets import LANE, log
 from kiel.coordination.offsets.commit_outage import CommitOutage
+from kiel.coordination.offsets.offset_requests import oversized
 from kiel.coordination.shared_backoff import SharedBackoff
 from kiel.exc import BrokerError, CommitFailedError, DeadlineError, KielError, text_of
 from kiel.stored_errors import reset_traceback
@@ -56,6 +59,8 @@ if False:  # Python 2.7 has no typing module.
 UNCONFIRMED = "cannot commit until ZooKeeper confirms that this member still owns its partitions"
 
 OVERTAKEN = "a commit that was requested later has succeeded"
+
+_REVOKED = "offset commit was not sent because a partition was revoked"
 
 _WAITING = "group %s: a commit waits for confirmation that this member still owns its partitions"
 
@@ -185,7 +190,7 @@ class CommitSender(object):
         tenures = self._commits.tenures(commits)
         sent = commits
         while sent:
-            outcomes = yield self._send_once(sent)
+            outcomes = yield self._send_in_parts(sent)
             self.log_outcomes({tp: each.offset for tp, each in sent.items()}, outcomes)
             results.update(outcomes)
             fallbacks = {tp: self._offsets.metadata.fallback(sent[tp], results[tp]) for tp in sent}
@@ -194,6 +199,36 @@ class CommitSender(object):
             if not isinstance(error, BrokerError):
                 # A commit without a response may have been stored.
                 self._offsets.refresh.note(tp, commits[tp].offset, error is None)
+        raise gen.Return(results)
+
+    def _send_in_parts(self, commits):
+        # type: (Dict[TP, Committed]) -> Any
+        """Halve the request for as long as the coordinator refuses its size.
+
+        The next commit starts whole again, because the same error can have a temporary cause.
+        """
+        tenures = self._commits.tenures(commits)
+        results = yield self._send_once(commits)
+        left = oversized(results)
+        size = len(left) // 2
+        while left and size:
+            part, left = left[:size], left[size:]
+            results.update(dict.fromkeys(part, DeadlineError(_REVOKED)))
+            held = {tp: commits[tp] for tp in part if self._commits.stands(tp, tenures)}
+            if not held:
+                continue
+            outcomes = yield self._send_once(held)
+            results.update(outcomes)
+            outcome = next(iter(outcomes.values()))
+            if outcome is not None and not isinstance(outcome, BrokerError):
+                # The request got no response, and each further part could take another timeout.
+                results.update(dict.fromkeys(left, outcome))
+                break
+            refused = oversized(outcomes)
+            if refused:
+                left = refused + left
+                # If a single partition is refused, size is not the cause, and the others keep their error.
+                size = len(held) // 2
         raise gen.Return(results)
 
     def _send_once(self, commits):
