@@ -40,7 +40,7 @@ FAILED_WRITES_SECONDS = 5.0
 CONFIRMING_WITNESSES = 2
 WITNESS_PATIENCE = 0.5
 
-# Without a response in this time, the caller trusts the leader.
+# A confirmation fails without a response in this time.
 CONFIRM_SECONDS = 3.0
 
 
@@ -86,8 +86,11 @@ class IsolationDetector(object):
 
     @gen.coroutine
     def confirm_leader(self, broker_id, topics):
-        # type: (int, List[str]) -> Any
-        """Apply any successors that a witness names, before the caller relies on where the broker's logs end."""
+        # type: (Optional[int], List[str]) -> Any
+        """Apply any successors that a witness names, before the caller relies on where the broker's logs end.
+
+        Returns whether a witness has responded.
+        """
         witnesses = [each for each in self._pool.by_readiness() if each != broker_id]
         confirming = futures.first_answer(
             witnesses[:CONFIRMING_WITNESSES],
@@ -96,9 +99,11 @@ class IsolationDetector(object):
             lambda late: None,
         )
         try:
-            yield futures.within(CONFIRM_SECONDS, confirming)
+            witness, _ = yield futures.within(CONFIRM_SECONDS, confirming)
         except gen.TimeoutError:
-            log.debug("no other broker has confirmed that broker %d is the leader", broker_id)
+            log.debug("no other broker has confirmed the leaders that broker %s names", broker_id)
+            witness = None
+        raise gen.Return(witness is not None)
 
     def _start_confirmation(self, witness, topics):
         # type: (int, List[str]) -> Future[Any]
