@@ -11,8 +11,6 @@ from kiel.settings import describe
 
 log = escaping.logger(__name__)
 
-_told = []
-
 
 def record_timestamp(value):
     """Return the milliseconds of a record's `timestamp` argument."""
@@ -35,18 +33,16 @@ def is_time(value):
 
 
 def milliseconds(value, what="a timestamp"):
-    """A datetime (naive means UTC) in milliseconds; a number is in milliseconds already, and loses its fraction.
+    """A datetime in milliseconds; a number is in milliseconds already, and loses its fraction.
 
     What was before 1970 counts as the beginning of 1970: no record is older, and Kafka takes negative numbers
     for something else.
     """
     if isinstance(value, datetime.datetime) and is_time(value):
-        if value.tzinfo is None and not _told:
-            # Once: it may be meant so.
-            _told.append(value)
-            log.warning(
-                "datetime %s has no time zone and is interpreted as UTC, not local time; "
-                "use an aware datetime such as datetime.now(timezone.utc)", value,
+        if value.utcoffset() is None and (time.timezone or time.altzone):
+            raise ConfigurationError(
+                "datetime %s has no time zone, so it may mean UTC or local time, which differ on this host; "
+                "use an aware datetime, such as datetime.now(timezone.utc)" % value
             )
         return max(0, calendar.timegm(value.utctimetuple()) * 1000 + value.microsecond // 1000)
     if isinstance(value, numbers.Real) and not isinstance(value, bool) and 0 <= value < 2 ** 63:
@@ -68,10 +64,21 @@ def _check_unit(number):
         warn_of_mistake(log, text, number)
 
 
+def is_epoch_seconds(number):
+    """Whether the number may be a time in seconds since 1970: from 2011 to 2036."""
+    return 13 * 10 ** 8 <= number < 21 * 10 ** 8
+
+
+def is_mistaken_for_offset(number, ends):
+    """Whether the number is past all the end offsets `ends`, and looks like a time in seconds or milliseconds."""
+    is_epoch_ms = 10 ** 12 <= number < 5 * 10 ** 12  # from 2001 to 2128
+    return (is_epoch_ms or is_epoch_seconds(number)) and all(number > end for end in ends)
+
+
 def ago(delta):
     """The time a timedelta before now, in milliseconds."""
     if delta.total_seconds() < 0:
-        warn_of_mistake(log, "a timedelta counts back from now, so a negative one is in the future; remove its sign")
+        raise ConfigurationError("a timedelta counts back from now, so a negative one is in the future; negate it")
     return max(0, int((time.time() - delta.total_seconds()) * 1000))
 
 

@@ -10,6 +10,7 @@ from typing import Collection, Dict, Iterable, List, Mapping, NamedTuple, Sequen
 from kiel import SingleConsumer, settings
 from kiel.cli.commands import output
 from kiel.clients.client import Client
+from kiel.clients.times import is_epoch_seconds, is_mistaken_for_offset
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
 
 BEGINNING = SingleConsumer.BEGINNING
@@ -23,10 +24,6 @@ _PARTITION_OFFSETS = re.compile(r"[0-9]+=[0-9]+(,[0-9]+=[0-9]+)*")
 # kcat writes s@ for a start time and e@ for an end time.
 _EPOCH = re.compile(r"[se]?@([0-9]+)")
 _NAMES = {"beginning": BEGINNING, "earliest": BEGINNING, "end": END, "latest": END}
-
-# Numbers that may be a time since 1970: in seconds (2011 to 2036), or in milliseconds (2001 to 2128).
-_EPOCH_SECONDS = range(13 * 10**8, 21 * 10**8)
-_EPOCH_MS = range(10**12, 5 * 10**12)
 
 FORMS = "beginning, end, earliest, latest, a time (2024-05-01T12:00 or @EPOCH_MS), an age (2h), or an offset"
 
@@ -78,7 +75,7 @@ def parse(option: str, text: str, forms: str = FORMS) -> OffsetBound:
     if text.lower() in _NAMES:
         return OffsetBound(_NAMES[text.lower()])
     epoch = _EPOCH.fullmatch(text)
-    if epoch is not None and int(epoch.group(1)) in _EPOCH_SECONDS:
+    if epoch is not None and is_epoch_seconds(int(epoch.group(1))):
         raise ConfigurationError("%s takes milliseconds, not seconds; use %s000" % (option, text))
     if _INTEGER.fullmatch(text):
         settings.offset(option, abs(int(text)))
@@ -115,10 +112,10 @@ def parse_until(text: str) -> OffsetBound:
 
 def refuse_timestamp(option: str, offset: int, ends: Iterable[int]) -> None:
     """Raise UsageError for an offset that is past all the end offsets and looks like a time since 1970."""
-    if offset > max(ends) and (offset in _EPOCH_MS or offset in _EPOCH_SECONDS):
+    if is_mistaken_for_offset(offset, ends):
         raise UsageError(
             "%s %d is past the end offset of every partition and looks like a timestamp; use %s @%d for that time, "
-            "or %s end" % (option, offset, option, offset if offset in _EPOCH_MS else offset * 1000, option)
+            "or %s end" % (option, offset, option, offset * 1000 if is_epoch_seconds(offset) else offset, option)
         )
 
 
@@ -139,10 +136,17 @@ def abridged(items: Sequence[object]) -> str:
     return ", ".join(map(str, items[:MAX_LISTED])) + rest
 
 
-async def partitions_of(client: Client, topic: str, requested: Collection[int] = ()) -> List[int]:
-    """Return the `requested` partitions, or all by default. Raise UsageError for an unknown topic or partition."""
+async def partitions_of(
+    client: Client, topic: str, requested: Collection[int] = (), is_bounded: bool = False
+) -> List[int]:
+    """Return the `requested` partitions, or all by default. Raise UsageError for an unknown topic or partition.
+
+    A read that `is_bounded` asks a second broker, because an isolated one does not know of added partitions.
+    """
     try:
         existing = sorted(await client.cluster.topic(topic, UNKNOWN_TOPIC_MS))
+        if is_bounded:
+            existing = sorted(await client.cluster.confirm_leaders(topic, client.api_timeout_ms))
     except UnknownTopicError as error:
         raise UsageError(
             "%s; check the name with `kiel topics list`, or run `kiel topics create %s`" % (error, topic)
