@@ -2,6 +2,7 @@
 
 Such a stream is a header of 16 bytes (a magic, the version of the format and the oldest one that it goes with), and
 then blocks of raw snappy, each behind its length in bytes. Some clients write one raw block and no framing.
+Like snappy-java, kiel reads concatenated streams as one.
 """
 
 from __future__ import absolute_import
@@ -58,10 +59,13 @@ def pieces(data, start, end, limit, library=None):
     if data[start:min(start + len(_MAGIC), end)] != _MAGIC:
         yield _plain(library, data[start:end], limit)
         return
-    start += len(_HEADER)
-    if start > end:
-        raise exc.ProtocolError("snappy: the compressed data is truncated")
     while start < end:
+        # As a block length, the magic would be negative.
+        if data[start:min(start + len(_MAGIC), end)] == _MAGIC:
+            start += len(_HEADER)
+            if start > end:
+                raise exc.ProtocolError("snappy: the compressed data is truncated")
+            continue
         if end - start < _LENGTH.size:
             raise exc.ProtocolError("snappy: the compressed data is truncated")
         length, = _LENGTH.unpack_from(data, start)

@@ -3,6 +3,7 @@ import struct
 import pytest
 
 from kiel import compression, exc
+from kiel.compression import snappy
 from tests.compression import codecs
 
 pytestmark = pytest.mark.skipif("snappy" not in codecs.NAMES, reason="python-snappy isn't installed")
@@ -21,6 +22,20 @@ def block(raw):
 def test_framed_and_raw():
     assert compression.decompress(SNAPPY, RAW, LIMIT) == b"abcabcabc"
     assert compression.decompress(SNAPPY, HEADER + block(RAW) * 3, LIMIT) == b"abcabcabc" * 3
+
+
+def test_concatenated_streams_are_read_as_one():
+    stream = HEADER + block(RAW)
+    packed = stream + HEADER + stream + block(RAW) + HEADER
+    assert compression.decompress(SNAPPY, packed, 27) == snappy.decompressor(27)(packed) == b"abcabcabc" * 3
+    with pytest.raises(exc.DecompressionLimitError):
+        compression.decompress(SNAPPY, packed, 26)
+
+
+@pytest.mark.parametrize("size", range(1, len(HEADER)))
+def test_truncated_header_of_second_stream_is_refused(size):
+    with pytest.raises(exc.ProtocolError):
+        compression.decompress(SNAPPY, HEADER + block(RAW) + HEADER[:size], LIMIT)
 
 
 def test_what_is_written_is_framed():
