@@ -53,11 +53,18 @@ class RulePolicy:
             self._warn(rule, f"subject {subject}", "it is ignored")
 
     def checked_reader(self, read: Callable[[bytes], Any], rules: Iterable[Rule], what: str) -> Callable[[bytes], Any]:
-        """Warn about the rules of a writer schema, and return the function that reads its records."""
+        """Return the function that reads a writer schema's records. Raise SchemaError if a rule encrypts fields."""
         for rule in () if self.is_ignored else rules:
-            self._warn(rule, what, "encrypted data is delivered as ciphertext" if rule.encrypts else "it is ignored")
+            if rule.kind == ENCRYPT_FIELDS:
+                raise SchemaError(
+                    f"cannot read a record with {what}, whose rule {rule} encrypts fields. Consume with a client "
+                    f"that supports it, or set {_OPT_OUT} to receive them as ciphertext"
+                )
             if rule.kind == ENCRYPT_PAYLOAD:
+                self._warn(rule, what, "encrypted payloads cannot be read")
                 read = _unless_encrypted(read, rule, what)
+            else:
+                self._warn(rule, what, "it is ignored")
         return read
 
     def _warn(self, rule: Rule, what: str, effect: str) -> None:

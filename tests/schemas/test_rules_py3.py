@@ -14,6 +14,7 @@ from kiel.serde_interface import NotReady
 from kiel.testing import registry as server
 from tests.support import schema_rules
 from tests.support.asyncio_loop import async_test
+from tests.support.schema_consumers import consume_values, member
 from tests.support.schema_rules import FIELDS
 from tests.support.schemas import decode, encode, framed, nested_message, record
 
@@ -80,11 +81,24 @@ async def test_other_rules_are_reported_once_and_disabled_ones_never(kiel_regist
 
 
 @async_test
-async def test_consumer_warns_of_ciphertext(kiel_registry, registry, rules, logbook):
+async def test_encrypted_field_raises_unless_rules_are_ignored(kiel_registry, registry, rules):
     rules[kiel_registry.register("orders-value", CUSTOMER)] = FIELDS
-    for avro in [Avro(registry)] * 2 + [Avro(registry, ignore_rules=True)]:
-        assert await decode(avro, framed(1, b"\x08c2Ft")) == {"ssn": "c2Ft"}
-    assert len(logbook.expect("delivered as ciphertext")) == 1
+    for avro in [Avro(registry)] * 2:
+        with pytest.raises(kiel.SchemaError, match="'pii'.* encrypts fields.*ignore_rules=True"):
+            await decode(avro, framed(1, b"\x08c2Ft"))
+    assert await decode(Avro(registry, ignore_rules=True), framed(1, b"\x08c2Ft")) == {"ssn": "c2Ft"}
+
+
+@pytest.mark.parametrize("on_error", ["hold", "skip"])
+@async_test
+async def test_consumer_stays_before_encrypted_field(kiel_cluster, kiel_registry, registry, rules, logbook, on_error):
+    rules[kiel_registry.register("orders-value", CUSTOMER)] = FIELDS
+    kiel_cluster.produce("orders", framed(1, b"\x08c2Ft"), serializer=bytes)
+    async with member(kiel_cluster, Avro(registry), on_error=on_error) as consumer:
+        with pytest.raises(kiel.SchemaError, match="encrypts fields"):
+            await consume_values(consumer, 1)
+        assert consumer.position("orders", 0) == 0
+    logbook.expect("is held")
 
 
 @async_test
@@ -96,7 +110,7 @@ async def test_encrypted_payload_is_not_a_bad_record(kiel_registry, registry, ru
         await decode(avro, framed(1, b"\x7f\x01"))
     with pytest.raises(kiel.SchemaMismatchError):
         await decode(Avro(registry, ignore_rules=True), framed(1, b"\x7f\x01"))
-    logbook.expect("delivered as ciphertext")
+    logbook.expect("encrypted payloads cannot be read")
 
 
 @async_test

@@ -27,7 +27,7 @@ class Avro(RegistryFormat[T]):
     :param references: {name: (subject, version)} of the registered schemas that `schema` uses
     :param legacy_bytes: read and write a top-level decimal, or other bytes with a logical type, with the length prefix
         that kiel 0.10 may have written. Other clients cannot read that form
-    :param ignore_rules: write clear text although the subject has an encryption rule, and log no warning about rules
+    :param ignore_rules: write clear text and deliver ciphertext despite an encryption rule, and warn about no rule
     """
 
     _kinds = ("AVRO",)
