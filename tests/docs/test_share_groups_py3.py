@@ -64,6 +64,30 @@ def test_job_queue_example_enqueues_over_http_and_processes_job(kiel_cluster):
     assert sent == ["ada", "ada"]
 
 
+def test_batch_loop_outlasts_delivery_limit_during_outage(kiel_cluster):
+    send_batch = blocks.namespace(PAGE)["send_batch"]
+    kiel_cluster.produce_many("mails", [{}, {"to": "ada"}])
+    failures = [ConnectionRefusedError()] * 2
+    sent = []
+
+    async def send_mail(address):
+        if failures:
+            raise failures.pop()
+        sent.append(address)
+
+    async def consume():
+        configs = {"share.auto.offset.reset": "earliest", "share.delivery.count.limit": 2}
+        async with kiel.Admin(kiel_cluster.brokers) as admin:
+            await admin.alter_configs("group", {"mailers": configs})
+        async with kiel.ShareConsumer(kiel_cluster.brokers, "mailers", ["mails"]) as consumer:
+            while failures:
+                await send_batch(consumer, send_mail)
+        return consumer.metrics()["acknowledgements"]
+
+    outcomes = asyncio.run(consume())
+    assert sent == ["ada"] and (outcomes["accepted"], outcomes["rejected"], outcomes["released"]) == (1, 1, 0)
+
+
 def test_dead_letters_are_copied_instead_of_replayed(kiel_cluster):
     origin = [("__dlq.errors." + name, b"0") for name in ("topic", "partition", "offset")]
     for topic in "mails", "dlq.mailers.mails":
