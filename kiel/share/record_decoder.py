@@ -10,11 +10,11 @@ from kiel.consuming.decoding_errors import INTERRUPTS, UNREADABLE, decoding_erro
 from kiel.consuming.partition import TIMESTAMP_TYPES
 from kiel.exc import RecordError
 from kiel.protocol import records
+from kiel.protocol.records.pure import Columns
 from kiel.share.lock_tracker import GAP, RELEASE, Acquisition
 
 if TYPE_CHECKING:
     from kiel.protocol.primitives import Span
-    from kiel.protocol.records.pure import Columns
 
 # Small batches are decoded together, up to this decompressed size.
 RUN_BYTES = 256 * 1024
@@ -71,6 +71,12 @@ class RecordSlice:
         head.keys = self.keys[:count]
         self.keys = self.keys[count:]
         return head
+
+    def take_detached(self) -> RecordSlice:
+        """Remove and return the first raw record, in columns of its own that keep no fetched data alive."""
+        (record,) = self.take(1).records()
+        columns = Columns([record.offset], [record.timestamp], [record.key], [record.value], [record.headers])
+        return RecordSlice(self.acquisition, columns, self.timestamp_type, 0, [record.value])
 
     def restore_raw_values(self) -> None:
         self.keys = []

@@ -1,4 +1,4 @@
-"""A valid record that the reader schema cannot resolve is held by default, unlike a corrupt one."""
+"""A valid record that the reader schema cannot resolve is held even with "skip", unlike a corrupt one."""
 
 import asyncio
 import dataclasses
@@ -33,14 +33,15 @@ def deploy(kiel_cluster, kiel_registry, registry):
         kiel_cluster.produce("orders", value, serializer=Avro(registry, schema))
 
 
+@pytest.mark.parametrize("on_error", ["hold", "skip"])
 @async_test
-async def test_old_reader_holds_partition_until_upgrade(kiel_cluster, registry, deploy, logbook):
-    async with member(kiel_cluster, Avro(registry, OLD)) as consumer:
+async def test_old_reader_holds_partition_until_upgrade(kiel_cluster, registry, deploy, logbook, on_error):
+    async with member(kiel_cluster, Avro(registry, OLD), on_error=on_error) as consumer:
         assert await consume_values(consumer, 1, attempts=2) == [PAID]
         kiel_cluster.produce("orders", PAID, partition=1, serializer=Avro(registry, OLD))
         assert await consume_values(consumer, 1) == [PAID]
         assert VERSIONS in hold_status(consumer)["error"] and "no symbol REFUNDED" in hold_status(consumer)["error"]
-        assert consumer.on_error == "skip" and consumer.metrics()["skipped"] == {"orders": 0}
+        assert consumer.metrics()["skipped"] == {"orders": 0}
         consumer.acknowledge()
     assert VERSIONS in logbook.expect("orders[0] is held at offset 1")[0]
     async with member(kiel_cluster, Avro(registry, NEW)) as consumer:
@@ -65,12 +66,24 @@ async def test_hold_does_not_depend_on_version_lookup(
     logbook.expect("is held")
 
 
-@pytest.mark.parametrize("on_error", ["skip", lambda record, error: pickle.dumps(error.cause) and None])
 @async_test
-async def test_explicit_on_error_skips(kiel_cluster, registry, deploy, logbook, on_error):
+async def test_on_error_callback_skips(kiel_cluster, registry, deploy):
+    def on_error(record, error):
+        pickle.dumps(error.cause)
+
     async with member(kiel_cluster, Avro(registry, OLD), on_error=on_error) as consumer:
         assert await consume_values(consumer, 2) == [PAID, PAID]
-    logbook.allow("the record is skipped")
+
+
+@async_test
+async def test_bounded_read_raises(kiel_cluster, registry, deploy, logbook):
+    async with member(kiel_cluster, Avro(registry, OLD)) as consumer:
+        consumer.stop_at("orders")
+        assert await consume_values(consumer, 1) == [PAID]
+        with pytest.raises(kiel.DeserializationError, match="at offset 1.*no symbol REFUNDED"):
+            await consume_values(consumer, 1)
+        assert consumer.position("orders", 0) == 1
+    logbook.expect("is held")
 
 
 @async_test

@@ -184,6 +184,7 @@ async def test_undecodable_record_is_rejected(queue, on_error, logbook):
     assert await collect(consumer, 2) == [(0, 1), (2, 1)]
     await consumer.commit()
     assert outcomes(consumer) == {"accepted": 2, "rejected": 1}
+    assert consumer.skipped == consumer.metrics()["skipped"] == {queue.topic: 1}
     logbook.allow("the record is rejected")
 
 

@@ -13,18 +13,17 @@ from tests.support.waiting import until
 
 @pytest.mark.parametrize("options", [{}, {"on_error": "skip"}])
 @async_test
-async def test_share_consumer_holds_unresolved_record_by_default(kiel_cluster, kiel_registry, logbook, options):
+async def test_share_consumer_holds_unresolved_record(kiel_cluster, kiel_registry, logbook, options):
     registry = Registry(kiel_registry.url)
     for schema, value in (OLD, PAID), (NEW, REFUNDED):
         kiel_cluster.produce("orders", value, serializer=Avro(registry, schema))
     async with await share_member(kiel_cluster, {"orders": Avro(registry, OLD)}, **options) as consumer:
         assert await consume_values(consumer, 1) == [PAID]
-        while not (consumer.skipped or hold_status(consumer)["attempts"] > 1):
+        while hold_status(consumer)["attempts"] < 2:
             assert await consumer.consume("orders") == []
-        if not options:
-            assert "version 2" in hold_status(consumer)["error"]
-        assert consumer.metrics()["skipped"] == {"orders": len(options)}
-    logbook.expect("is rejected" if options else "is held")
+        assert "version 2" in hold_status(consumer)["error"]
+        assert consumer.metrics()["skipped"] == {"orders": 0}
+    logbook.expect("is held")
 
 
 @async_test

@@ -127,7 +127,7 @@ def test_executor_deserializer_passes_tombstones_and_skips_invalid_values(logboo
     with scripted_group(1) as cluster, concurrent.futures.ThreadPoolExecutor(2) as pool:
         cluster.append("t", 0, batch([None, b"invalid", b"6"]))
         consumer = yield single_consumer(
-            cluster, partitions={"t": [0]}, deserializer=lambda data: pool.submit(int, data)
+            cluster, partitions={"t": [0]}, deserializer=lambda data: pool.submit(int, data), on_error="skip"
         )
         assert (yield take(consumer, 5)) == [1, 2, 3, None, 6]
         assert consumer.skipped == {"t": 1}
@@ -152,15 +152,21 @@ def test_transient_error_with_on_error_raise_retries_record_after_backoff(error,
 
 
 @on_loop()
-def test_on_error_callback_receives_transient_error_and_record_is_skipped():
+def test_on_error_callback_receives_bad_record_but_no_outage(logbook):
     with scripted_group(1) as cluster:
+        registry = Registry()
         causes = []
         consumer = yield single_consumer(
-            cluster, deserializer=Registry().plain, on_error=lambda record, error: causes.append(error.cause)
+            cluster, deserializer=registry.plain, on_error=lambda record, error: causes.append(error.cause)
         )
-        assert sorted((yield take(consumer, 4))) == [1, 3, 4, 5]
-        assert causes == [REFUSED] and not held(consumer)
+        yield reach_hold(consumer)
+        assert not causes and not consumer.skipped
+        registry.error = ValueError()
+        assert (yield take(consumer, 1)) == [3]
+        assert causes == [registry.error] and not held(consumer)
+        assert consumer.skipped == {"t": 1}
         yield consumer.close()
+    logbook.expect("is held")
 
 
 @on_loop()
