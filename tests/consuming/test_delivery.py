@@ -1,4 +1,5 @@
 """One call's Delivery, on readers that are filled by hand."""
+import collections
 import time
 
 import pytest
@@ -15,7 +16,7 @@ from tests.support.loop import on_loop
 
 
 def delivery(deserializer=int, on_error="skip", form=as_values, max_records=None, max_bytes=2 ** 20, **others):
-    skipped, clock = others.get("skipped", {}), others.get("clock", time.time)
+    skipped, clock = others.get("skipped", collections.Counter()), others.get("clock", time.time)
     fetcher = SingleConsumer("127.0.0.1:9092")._fetcher  # never connected
     return Delivery(RecordDeserializer(deserializer), on_error, form, max_records, max_bytes, skipped, clock, fetcher)
 
