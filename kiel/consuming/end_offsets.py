@@ -126,7 +126,7 @@ class EndOffsets(object):
         requested_at = clock.now()
         before = {tp: reader.leader.high_watermark for tp, reader in readers.items()}
         try:
-            found, _ = yield offsets.ask(self._client, dict.fromkeys(readers, LATEST))
+            found, _ = yield offsets.ask(self._client, dict.fromkeys(readers, LATEST), uncommitted=True)
         except KielError:
             # The client is closing.
             return
@@ -135,5 +135,7 @@ class EndOffsets(object):
             if not isinstance(result, KielError) and (reader.leader.loop is not None or reader.is_dormant):
                 # The lookup waits for its slowest broker, so a fetch may have reported a newer offset meanwhile.
                 if reader.leader.high_watermark == before[tp]:
-                    reader.leader.set_end_offsets(result.offset, result.offset)
+                    # A fetch session does not repeat the last stable offset while a transaction stays open.
+                    stable = min(reader.end, result.offset) if reader.is_blocked else result.offset
+                    reader.leader.set_end_offsets(result.offset, stable)
                 reader.leader.note_end_lookup(requested_at)

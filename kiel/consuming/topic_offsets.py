@@ -1,12 +1,10 @@
 """Looks up the offsets of one topic's partitions, for `start`, seeks and bounds."""
 
-import functools
-
 from tornado import gen
 
 from kiel.consuming.standalone_assignment import MIN_METADATA_WAIT_MS
 from kiel.exc import DeadlineError
-from kiel.protocol.list_offsets import LATEST
+from kiel.protocol.list_offsets import EARLIEST, LATEST
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Iterable, Optional  # noqa: F401
@@ -30,12 +28,6 @@ class TopicOffsets(object):
         self._find_offsets = find_offsets
         self._listed = listed
 
-    def uncommitted(self):
-        # type: () -> TopicOffsets
-        """Return a copy whose lookups see beyond open transactions, whatever the consumer's isolation level."""
-        find_offsets = functools.partial(self._find_offsets, uncommitted=True)
-        return TopicOffsets(self._consumer, self.topic, find_offsets, self._listed)
-
     @gen.coroutine
     def partitions(self):
         # type: () -> Any
@@ -52,26 +44,43 @@ class TopicOffsets(object):
         raise gen.Return(partitions)
 
     @gen.coroutine
-    def find_all(self, timestamp):
-        # type: (int) -> Any
-        """Like ``find``, for every partition that the topic has now."""
-        partitions = yield self.partitions()
-        if self._listed is not None:
-            partitions = set(partitions).intersection(self._listed)
-        raise gen.Return((yield self.find(partitions, timestamp)))
+    def confirmed_partitions(self):
+        # type: () -> Any
+        """Like ``partitions``, for a caller that relies on the end offsets of their leaders."""
+        yield self.partitions()
+        raise gen.Return((yield self._consumer.cluster.confirm_leaders(self.topic, self._consumer.api_timeout_ms)))
 
     @gen.coroutine
-    def find(self, partitions, timestamp, in_part=False):
-        # type: (Iterable[int], int, bool) -> Any
+    def find_all(self, timestamp):
+        # type: (int) -> Any
+        """Like ``find``, for every partition that the topic has now.
+
+        LATEST is the high watermark here, because acknowledged records can follow an open transaction.
+        """
+        if timestamp == EARLIEST:
+            partitions = yield self.partitions()
+        else:
+            partitions = yield self.confirmed_partitions()
+        if self._listed is not None:
+            partitions = set(partitions).intersection(self._listed)
+        raise gen.Return((yield self.find(partitions, timestamp, uncommitted=True)))
+
+    @gen.coroutine
+    def find(self, partitions, timestamp, in_part=False, uncommitted=False):
+        # type: (Iterable[int], int, bool, bool) -> Any
         """Return {partition: offset of its first record at or after `timestamp`, or else its end}.
 
-        With `in_part`, the result omits the partitions whose leader is unreachable.
+        With `in_part`, the result omits the partitions whose leader is unreachable. Without `uncommitted`, LATEST
+        follows the isolation level, so that a consumer that starts there receives an open transaction whole.
         """
         tps = [(self.topic, each) for each in partitions]
         if not tps:
             raise gen.Return({})
+        is_time = timestamp >= 0
+        # Under read_committed, a broker finds no time behind an open transaction.
+        options = {"in_part": in_part, "uncommitted": uncommitted or is_time}
         # A later lookup of the ends would skip the records that arrive in between.
-        ends = (yield self._find_offsets(dict.fromkeys(tps, LATEST), in_part=in_part)) if timestamp >= 0 else {}
-        found = yield self._find_offsets(dict.fromkeys(tps, timestamp), in_part=in_part)
+        ends = (yield self._find_offsets(dict.fromkeys(tps, LATEST), **options)) if is_time else {}
+        found = yield self._find_offsets(dict.fromkeys(tps, timestamp), **options)
         found = {tp: result if result.offset >= 0 else ends.get(tp) for tp, result in found.items()}
         raise gen.Return({tp[1]: found[tp].offset for tp in sorted(found) if found[tp] is not None})

@@ -1,13 +1,32 @@
 import datetime
+import os
 import time
 
 import pytest
 
-from kiel.clients import times
+import kiel
 from kiel.clients.times import ago, milliseconds
 from kiel.exc import ConfigurationError
+from tests.support.clients import connected
+from tests.support.loop import on_loop
 
 EPOCH = datetime.datetime(1970, 1, 1)
+
+
+@pytest.fixture
+def set_zone():
+    """Return a function that sets the process's time zone for one test."""
+    before = os.environ.get("TZ")
+
+    def set_zone(zone):
+        os.environ["TZ"] = zone
+        time.tzset()
+
+    yield set_zone
+    del os.environ["TZ"]
+    if before is not None:
+        os.environ["TZ"] = before
+    time.tzset()
 
 
 class East(datetime.tzinfo):
@@ -33,19 +52,39 @@ class East(datetime.tzinfo):
         (1357017300123, 1357017300123),
     ],
 )
-def test_milliseconds(value, expected, logbook):
+def test_milliseconds(value, expected, set_zone):
+    set_zone("UTC0")
     assert milliseconds(value) == expected
-    logbook.allow("as UTC")
 
 
-def test_the_first_time_without_a_zone_is_warned_of(logbook, monkeypatch):
-    monkeypatch.setattr(times, "_told", [])
-    milliseconds(datetime.datetime(2013, 1, 1, tzinfo=East()))
-    assert logbook.lines() == []
-    for _ in range(2):
+@pytest.mark.parametrize("zone", ["CST-8", "EST5", "GMT0BST,M3.5.0/1,M10.5.0"])
+def test_naive_datetime_is_refused_where_local_time_differs_from_utc(zone, set_zone):
+    set_zone(zone)
+    assert milliseconds(datetime.datetime(2013, 1, 1, 7, 15, tzinfo=East())) == 1357017300000
+    with pytest.raises(ConfigurationError, match="2013-01-01 07:15:00 has no time zone"):
         milliseconds(datetime.datetime(2013, 1, 1, 7, 15))
-    (line,) = logbook.expect("as UTC")
-    assert "2013-01-01 07:15:00" in line
+
+
+@pytest.mark.parametrize(
+    "when, message", [(datetime.datetime(2013, 1, 1), "no time zone"), (-datetime.timedelta(hours=1), "negative")]
+)
+@on_loop()
+def test_ambiguous_time_raises_in_the_call_and_moves_nothing(cluster, set_zone, when, message):
+    set_zone("CST-8")
+    cluster.produce_many("events", range(3))
+    consumer = yield connected(kiel.SingleConsumer(cluster.brokers))
+    for call in (
+        lambda: consumer.consume("events", start=when),
+        lambda: consumer.subscribe(["events"], start=when),
+        lambda: consumer.seek_to_time("events", when),
+        lambda: consumer.stop_at("events", when),
+        lambda: consumer.records("events", until=when),
+    ):
+        with pytest.raises(ConfigurationError, match=message):
+            yield call()
+    assert consumer.subscribed == []
+    assert (yield consumer.consume("events", start=consumer.BEGINNING)) == [0, 1, 2]
+    yield consumer.close()
 
 
 @pytest.mark.parametrize("value", [None, "2013-01-01", -1, True, datetime.date(2013, 1, 1), datetime.timedelta(1)])

@@ -106,7 +106,6 @@ class CopyTopicCommand:
         # {partition: offset after the last copied record}, and the number of records copied.
         self._copied: Dict[int, int] = {}
         self._count = 0
-        self._unstable: Dict[int, int] = {}
 
     async def run(self) -> None:
         try:
@@ -126,22 +125,18 @@ class CopyTopicCommand:
         self._show()
 
     def _show(self) -> None:
-        if self._unstable:
-            output.warn("the copy is incomplete until the open transaction ends. " + self._resume_hint(False))
         if self._is_json:
-            incomplete = {"left_behind": self._unstable} if self._unstable else {}
-            output.show_json({"records": self._count, "copied_up_to": self._copied, **incomplete})
+            output.show_json({"records": self._count, "copied_up_to": self._copied})
         else:
             output.show("%s: %d records copied to %s" % (self._source, self._count, self._target))
 
     async def _open_range(self) -> Tuple[RangeReader, int]:
         """Seek to the start of the range, and return (reader, number of offsets in the range)."""
-        partitions = await offset_bounds.partitions_of(self._consumer, self._source, self._partitions)
+        partitions = await offset_bounds.partitions_of(self._consumer, self._source, self._partitions, is_bounded=True)
         await self._check_target(partitions)
         async with RangeResolver(self._source, partitions, self._is_read_committed, self._source_settings) as resolver:
             found = await resolver.resolve(self._begin, self._until)
         self._copied = dict(found.starts)
-        self._unstable = found.unstable
         return await found.open(self._consumer, self._source), found.size
 
     async def _check_target(self, partitions: List[int]) -> None:

@@ -9,6 +9,7 @@ from tornado import gen
 import kiel
 from kiel import clock
 from kiel.consuming.consume_call import CallArguments
+from kiel.consuming.stop_at import PROGRESS_SECONDS
 from kiel.consuming.stop_condition import StopCondition
 from tests.support import ranges
 from tests.support.loop import on_loop
@@ -26,6 +27,13 @@ from tests.support.ranges import (
 from tests.support.waiting import until
 
 connect = ranges.connect
+
+
+class Utc(datetime.tzinfo):
+    def utcoffset(self, when):
+        return datetime.timedelta(0)
+
+    dst = utcoffset
 
 
 @gen.coroutine
@@ -64,9 +72,9 @@ def test_empty_and_fully_trimmed_partitions_have_nothing_to_read(cluster, connec
 
 @every_consumer
 @on_loop()
-def test_range_ends_after_markers_and_before_an_open_transaction(cluster, connect):
-    producer = yield transact(cluster, 0, "commit", "abort", "open")
-    consumer = yield connect(isolation_level="read_committed")
+def test_range_ends_after_markers(cluster, connect):
+    producer = yield transact(cluster, 0, "commit", "abort")
+    consumer = yield connect()
     yield consumer.seek_to_beginning("parts")
     assert (yield drain(consumer, max_records=1, timeout_ms=FOREVER_MS)) == ["commit"]
     assert consumer.acknowledged["parts"][0] == 4
@@ -82,26 +90,33 @@ def test_time_bound_waits_for_an_open_transaction(cluster, connect, logbook, out
     transaction = yield producer.transaction().begin()
     yield transaction.produce("parts", 5, partition=0, timestamp=int((time.time() - 5 * 3600) * 1000))
     produce_ages(cluster, 0, 4, *later_ages)
-    consumer = yield connect(isolation_level="read_committed")
+    consumer = yield connect()
     yield consumer.seek_to_beginning("parts")
     draining = drain(consumer, consumer.stop_at("parts", hours(2)))
     yield until(lambda: logbook.lines() or draining.done(), interval=1)
-    logbook.expect("an open transaction precedes it")
+    logbook.expect("an open transaction precedes the end offset")
     yield getattr(transaction, outcome)()
     assert (yield draining) == expected
     yield [consumer.close(), producer.close()]
 
 
-@single
-@on_loop()
-def test_future_time_bound_stops_at_an_open_transaction(cluster, connect):
+@every_consumer
+@pytest.mark.parametrize("end", [None, datetime.datetime(2100, 1, 1, tzinfo=Utc())], ids=["default", "future"])
+@on_loop(90)
+def test_current_end_includes_the_records_behind_an_open_transaction(cluster, connect, end):
     producer = yield transact(cluster, 0)
     transaction = yield producer.transaction().begin()
     yield transaction.produce("parts", 5, partition=0)
-    consumer = yield connect(isolation_level="read_committed")
+    cluster.produce("parts", 6, partition=0)
+    consumer = yield connect()
     yield consumer.seek_to_beginning("parts")
-    assert (yield drain(consumer, consumer.stop_at("parts", datetime.datetime.now() + hours(48)))) == []
+    draining = drain(consumer, consumer.stop_at("parts", end))
+    # The bound checks its ends again in this time.
+    yield gen.sleep(2 * PROGRESS_SECONDS + 1)
+    assert not draining.done()
+    cluster.produce("parts", 7, partition=0)
     yield transaction.abort()
+    assert (yield draining) == [6]
     yield [consumer.close(), producer.close()]
 
 

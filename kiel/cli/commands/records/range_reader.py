@@ -24,16 +24,15 @@ T = TypeVar("T")
 # The max_wait_time of a bounded read, which keeps its last fetch and its shutdown short.
 BOUNDED_WAIT_MS = 100
 
+# A user is waiting for a bounded read, so it reports an open transaction sooner than a service does.
+OPEN_TRANSACTION_SECONDS = 3.0
+
 
 class OffsetRange(NamedTuple):
-    """{partition: offset} for the ``starts`` and the exclusive ``ends`` of a range. An unbounded range has no ends.
-
-    ``unstable`` is {partition: number of requested offsets that an open transaction hides}.
-    """
+    """{partition: offset} for the ``starts`` and the exclusive ``ends`` of a range. An unbounded range has no ends."""
 
     starts: Dict[int, int]
     ends: Dict[int, int]
-    unstable: Dict[int, int]
 
     @property
     def size(self) -> int:
@@ -54,20 +53,23 @@ async def open_range(
     partitions: List[int],
     start: OffsetBound,
     until: OffsetBound,
-    is_read_committed: bool,
     client_settings: Dict[str, Any],
 ) -> Tuple[RangeReader, Dict[int, int], int]:
     """Seek a SingleConsumer to the start of a range.
 
     Return (reader, {partition: start offset}, number of offsets in the range).
     """
-    async with RangeResolver(topic, partitions, is_read_committed, client_settings) as resolver:
+    async with RangeResolver(topic, partitions, consumer.read_committed, client_settings) as resolver:
         found = await resolver.resolve(start, until)
     return await found.open(consumer, topic), found.starts, found.size
 
 
 class RangeResolver(OffsetLookup):
-    """Resolves ``--from`` and ``--until`` to offsets. With `is_read_committed`, the end is the last stable offset."""
+    """Resolves ``--from`` and ``--until`` to offsets.
+
+    The end is the high watermark, because acknowledged records can follow an open transaction. `is_read_committed`
+    says which records count for a position such as -5.
+    """
 
     def __init__(
         self, topic: str, partitions: List[int], is_read_committed: bool, client_settings: Dict[str, Any]
@@ -75,19 +77,19 @@ class RangeResolver(OffsetLookup):
         super().__init__(**client_settings)
         self._topic = topic
         self._partitions = partitions
-        self._is_read_committed = is_read_committed
+        self.read_committed = is_read_committed
         self._consumer_settings = client_settings
 
     async def resolve(self, start: OffsetBound, until: Optional[OffsetBound]) -> OffsetRange:
         """Return the range, and warn where it differs from the request."""
-        requested: Dict[int, int] = {}
-        if self._is_read_committed and until is not None and until.offsets is None:
-            # This lookup comes first, so that records appended in between do not look like an open transaction.
-            self.read_committed = False
-            requested = await self._at_time(until.time, await self._lookup(END))
-        self.read_committed = self._is_read_committed
-        log = OffsetRange(await self._lookup(BEGINNING), await self._lookup(END), {})
+        await self.cluster.topic(self._topic, self.api_timeout_ms, is_named=False)
+        if until is not None:
+            await self.cluster.confirm_leaders(self._topic, self.api_timeout_ms)
+        log = OffsetRange(await self._lookup(BEGINNING), await self._lookup(END))
         ends = {} if until is None else await self._offsets("--until", until, log)
+        if until is None and isinstance(start.offsets, int) and start.offsets < 0:
+            # Print the last readable records now, instead of waiting for an open transaction.
+            log = OffsetRange(log.starts, await self._lookup(END, uncommitted=False))
         wanted = await self._offsets("--from", start, log)
         starts = {number: min(max(offset, log.starts[number]), log.ends[number]) for number, offset in wanted.items()}
         offset_bounds.warn_if_clamped(self._topic, wanted, starts)
@@ -95,11 +97,7 @@ class RangeResolver(OffsetLookup):
         if pending:
             text = "--until is past the end of topic %s, partition %s; waiting for new records"
             output.warn(text % (self._topic, offset_bounds.abridged(pending)))
-        unstable = {number: end - ends[number] for number, end in requested.items() if end > ends[number]}
-        if unstable:
-            text = "stopping at an open transaction in topic %s, partition %s; up to %d records are left behind"
-            output.warn(text % (self._topic, offset_bounds.abridged(sorted(unstable)), sum(unstable.values())))
-        return OffsetRange(starts, ends, unstable)
+        return OffsetRange(starts, ends)
 
     async def _offsets(self, option: str, bound: OffsetBound, log: OffsetRange) -> Dict[int, int]:
         """Return {partition: offset}. An explicit offset may be outside the log."""
@@ -123,8 +121,9 @@ class RangeResolver(OffsetLookup):
         found = await self._lookup(BEGINNING if time == BEGINNING else milliseconds(time))
         return {number: offset if 0 <= offset < ends[number] else ends[number] for number, offset in found.items()}
 
-    async def _lookup(self, time: int) -> Dict[int, int]:
-        found = await self._find_offsets({(self._topic, number): time for number in self._partitions})
+    async def _lookup(self, time: int, uncommitted: bool = True) -> Dict[int, int]:
+        wanted = {(self._topic, number): time for number in self._partitions}
+        found = await self._find_offsets(wanted, uncommitted=uncommitted)
         return {number: found[self._topic, number].offset for number in self._partitions}
 
     async def _before_last(self, count: int, log: OffsetRange) -> Dict[int, int]:
@@ -136,7 +135,7 @@ class RangeResolver(OffsetLookup):
         width = 2 * count
         ends = {number: end for number, end in log.ends.items() if end - starts[number] > count}
         while ends:
-            window = OffsetRange({number: max(starts[number], end - width) for number, end in ends.items()}, ends, {})
+            window = OffsetRange({number: max(starts[number], end - width) for number, end in ends.items()}, ends)
             for number, offsets in (await self._last_offsets(window, count)).items():
                 if len(offsets) == count:
                     starts[number] = offsets[0]
@@ -150,7 +149,7 @@ class RangeResolver(OffsetLookup):
         async with SingleConsumer(
             deserializer=bytes,
             partitions={self._topic: list(found)},
-            isolation_level="read_committed" if self._is_read_committed else "read_uncommitted",
+            isolation_level="read_committed" if self.read_committed else "read_uncommitted",
             max_wait_time=BOUNDED_WAIT_MS,
             **self._consumer_settings,
         ) as consumer:
@@ -176,10 +175,12 @@ class RangeReader:
         self._topic = topic
         self._done = done
         self._is_empty = True
-        self._bound = internal_api.assignment(consumer).fetcher.bounds.get(topic)
+        fetcher = internal_api.assignment(consumer).fetcher
+        self._bound = fetcher.bounds.get(topic)
         if self._bound is not None:
             # The commands explain their own waits, and a slow pipe is no fault.
             self._bound.logs_stalls = False
+            fetcher.open_transactions.report_after_seconds = OPEN_TRANSACTION_SECONDS
 
     @property
     def is_finished(self) -> bool:
