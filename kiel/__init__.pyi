@@ -38,6 +38,7 @@ from kiel.exc import ProduceError as ProduceError
 from kiel.exc import ProtocolError as ProtocolError
 from kiel.exc import RebalanceError as RebalanceError
 from kiel.exc import RecordError as RecordError
+from kiel.exc import RecordsLostError as RecordsLostError
 from kiel.exc import RecordTooLargeError as RecordTooLargeError
 from kiel.exc import Reject as Reject
 from kiel.exc import RequestTimeoutError as RequestTimeoutError
