@@ -1,19 +1,58 @@
-"""Awaits the work that an application callback returns, so that it never counts as finished too early."""
+"""Interprets the outcome of an application callback: work that it returns, and a BaseException that it raises."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
-from typing import Any, Awaitable, Callable, Iterable
+from typing import Any, Awaitable, Callable, Iterable, Iterator
 
 from tornado import gen
 
-from kiel import awaitable_results
-from kiel.exc import ConfigurationError
+from kiel import awaitable_results, callback_errors
+from kiel.exc import ConfigurationError, KielError
 
 
 class RefusedResultError(ConfigurationError):
     """A callback returned something that kiel cannot use. The record is not at fault, so it is not retried."""
+
+
+class StopRequestError(KielError):
+    """A callback raised a BaseException, which ends process() without failing the record.
+
+    process() raises this wrapper, because a ``gen.coroutine`` that waits for it would never resume after the original.
+    """
+
+
+def is_stop_request(error: BaseException) -> bool:
+    """Whether the error is meant to pass every ``except Exception``, as when Streamlit stops a script.
+
+    PyO3 also reports a Rust extension's panic that way. A record can cause that, and must not end the service.
+    """
+    if isinstance(error, (Exception, asyncio.CancelledError)):
+        return False
+    return type(error).__module__ != "pyo3_runtime"
+
+
+def stop_request_error(name: str, raised: BaseException) -> StopRequestError:
+    error = StopRequestError(
+        "%s raised %r, which ends process(); unfinished records will be redelivered" % (name, raised)
+    )
+    error.__cause__ = raised
+    return error
+
+
+@contextlib.contextmanager
+def convert_base_exceptions(name: str) -> Iterator[None]:
+    """Raise an Exception instead of a stop request or a panic from the callback `name`."""
+    try:
+        yield
+    except (Exception, asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit):
+        raise
+    except BaseException as raised:  # the callback may raise anything
+        if is_stop_request(raised):
+            raise stop_request_error(name, raised) from raised
+        raise callback_errors.as_failure(name, raised) from raised
 
 
 async def resolve(

@@ -70,7 +70,7 @@ class ProcessingContext:
         self.tracker = tracker
         self.retries = RetryTopics(options.names, topics, options.retry_later, lambda: consumer.subscribed)
         self.dead_letters = DeadLetters(options.names, topics) if options.on_failure == DEAD_LETTER else None
-        self.reporter = EventReporter(options.on_event, durations, self.start_soon)
+        self.reporter = EventReporter(options.on_event, durations, self.start_soon, self.stop)
         self.errors = RecurringErrors(self.group_name, self._is_outage)
         self.loop = asyncio.get_running_loop()
         # It may fail before the runner awaits it.

@@ -6,10 +6,10 @@ import time
 import traceback
 from typing import TYPE_CHECKING, Dict, List, Optional, Tuple
 
-from kiel.exc import ConfigurationError, ProduceError, RecordTooLargeError
+from kiel.exc import ConfigurationError
 from kiel.processing import retry_topics
 from kiel.processing.events import message_of
-from kiel.processing.failure_producer import FailureProducer
+from kiel.processing.failure_producer import FailureProducer, RefusedRecordError
 from kiel.processing.failure_topic_admin import TopicSpec
 from kiel.processing.failure_topic_names import RENAME, FailureTopicNames
 from kiel.processing.partition_state import Task
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 # Headers keep this much of the start of an error message and of the end of its traceback.
 ERROR_CHARACTERS = 4096
 
-# If the record is then too large, they keep this much of the message and no traceback.
+# If the topic then refuses the record, they keep this much of the message and no traceback.
 SHORT_ERROR_CHARACTERS = 200
 
 # Header prefixes: Kafka's standard dead-letter headers (KIP-1191), and kiel's own
@@ -119,17 +119,7 @@ class DeadLetters:
         """Produce a dead letter with the record's key, raw value and headers. Raises KielError on failure."""
         await self.prepare([record.topic])
         name = self._names.dead_letter(record.topic)
-        for is_short in False, True:
-            try:
-                headers = headers_of(record, self._names, attempts, error, is_short)
-                return await self._topics.put(name, record, headers, origin=origin)
-            except ProduceError as failure:
-                # If the broker disconnected instead of rejecting it, the size is the cause of an unknown outcome.
-                if is_short or not is_too_large(getattr(failure.cause, "cause", None) or failure.cause):
-                    raise
-
-
-def is_too_large(error: BaseException) -> bool:
-    """Whether the producer or a broker refused a record for its size."""
-    name = getattr(error, "name", None)
-    return isinstance(error, RecordTooLargeError) or name in ("MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE")
+        try:
+            await self._topics.put(name, record, headers_of(record, self._names, attempts, error, False), origin=origin)
+        except RefusedRecordError:
+            await self._topics.put(name, record, headers_of(record, self._names, attempts, error, True), origin=origin)

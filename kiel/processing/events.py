@@ -16,6 +16,7 @@ from kiel import awaitable_results, clock, escaping
 from kiel.exc import text_of
 from kiel.log_once import LogOnce
 from kiel.metrics.latency_histograms import HANDLER, LatencyHistograms
+from kiel.processing.callback_results import is_stop_request, stop_request_error
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.error_classifier import grouped_errors
 from kiel.processing.partition_state import WAITING, Task
@@ -75,6 +76,7 @@ class EventReporter:
     :param on_event: callback that receives each ProcessingEvent, or None
     :param durations: records handler durations
     :param resume: called when ``is_backlogged`` may have become false
+    :param stop: called with the error that ends ``process()``
     """
 
     def __init__(
@@ -82,10 +84,12 @@ class EventReporter:
         on_event: Optional[Callable[[ProcessingEvent], Any]],
         durations: LatencyHistograms,
         resume: Callable[[], None],
+        stop: Callable[[BaseException], None],
     ) -> None:
         self._on_event = on_event
         self._durations = durations
         self._resume = resume
+        self._stop = stop
         self._pending: Set[asyncio.Future[Any]] = set()
         self._counts = dict.fromkeys(KINDS, 0)
         self._log_once = LogOnce(log)
@@ -120,17 +124,22 @@ class EventReporter:
                 # A Future is already running and belongs to the application, so it is only watched for errors.
                 if not gen.is_future(result):
                     self._pending.add(future)
-        except Exception as failure:  # an on_event error must not fail the record
-            self._log_failure(failure)
+        except (KeyboardInterrupt, SystemExit):
+            raise
+        except BaseException as failure:  # an on_event error must not fail the record
+            self._failed(failure)
 
     def _event_finished(self, future: asyncio.Future[Any]) -> None:
         if self.is_backlogged:
             self._resume()
         self._pending.discard(future)
-        if not future.cancelled() and future.exception() is not None:
-            self._log_failure(future.exception())
+        error = None if future.cancelled() else future.exception()
+        if error is not None:
+            self._failed(error)
 
-    def _log_failure(self, error: Optional[BaseException]) -> None:
+    def _failed(self, error: BaseException) -> None:
+        if is_stop_request(error):
+            return self._stop(stop_request_error("on_event", error))
         self._log_once.log(
             logging.ERROR, "on_event failed (further errors of this kind are not logged)", exc_info=error
         )

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import functools
 from typing import TYPE_CHECKING, Any, Awaitable, Callable, List, Optional, Sequence, Set, Tuple
 
-from kiel import escaping
-from kiel.exc import ConfigurationError, DeadlineError, KielError, ProduceError
-from kiel.processing.failure_topic_admin import FailureTopicAdmin
+from kiel import clock, escaping
+from kiel.exc import ConfigurationError, DeadlineError, KielError, ProduceError, RecordTooLargeError, UncertainError
+from kiel.processing.failure_topic_admin import HEADER_BYTES, PROPAGATION_SECONDS, RETRY_SECONDS, FailureTopicAdmin
 from kiel.processing.failure_topic_names import RENAME, FailureTopicNames
 from kiel.processing.output_records import Message
 from kiel.processing.partition_state import Task
@@ -23,6 +25,13 @@ _COMPRESSION_REFUSED = "UNSUPPORTED_COMPRESSION_TYPE", "UNSUPPORTED_FOR_MESSAGE_
 
 # A resent record may join a batch that was opened while compression was still on.
 MAX_RESENDS = 3
+
+# The broker's errors for one record's contents, such as a missing key
+_CONTENTS_REFUSED = "INVALID_RECORD", "POLICY_VIOLATION"
+
+
+class RefusedRecordError(KielError):
+    """A retry or dead-letter topic refuses one record, and may accept others. The message names the remedy."""
 
 
 class FailureProducer:
@@ -105,14 +114,44 @@ class FailureProducer:
     ) -> None:
         """Produce the record's key and raw value to topic `name`, and call `stored` with the RecordMetadata.
 
-        `origin` is the input's Task, if this write finishes it.
+        `origin` is the input's Task, if this write finishes it. Raises RefusedRecordError if only an operator can make
+        the topic accept this record, and another KielError for any other failure.
         """
         message = Message(name, record.value, record.key, partition, None, headers)
+        write = functools.partial(self.with_compression_fallback, self.send, message, origin, stored)
         try:
-            await self.with_compression_fallback(self.send, message, origin, stored)
-        except ProduceError:
+            await self._with_size_increase(write, name, uncompressed_size(record, headers))
+        except ProduceError as error:
+            remedy = _remedy(error)
+            if remedy is not None:
+                raise RefusedRecordError(
+                    "topic %s refuses the record; %s (%s)" % (name, remedy, error.cause)
+                ) from error
             self.admin.forget(name)
             raise
+
+    async def _with_size_increase(self, write: Callable[[], Awaitable[None]], name: str, size: int) -> None:
+        """Call `write`. If the record exceeds the topic's max.message.bytes, raise that limit and call it again.
+
+        The source's limit may have grown, or its producer may have compressed the record better.
+        """
+        try:
+            return await write()
+        except ProduceError as error:
+            sent_bytes = _refused_size(error)
+            # The broker may store it uncompressed. The smaller size is for a cluster that caps the limit.
+            if not (sent_bytes and await self.admin.raise_size_limit(name, [max(size, sent_bytes), sent_bytes])):
+                raise
+        deadline = clock.now() + PROPAGATION_SECONDS
+        backoff = RETRY_SECONDS
+        while True:
+            await asyncio.sleep(backoff)
+            backoff *= 2
+            try:
+                return await write()
+            except ProduceError as error:
+                if not _refused_size(error) or clock.now() + backoff > deadline:
+                    raise
 
     async def with_compression_fallback(self, send: Callable[..., Awaitable[None]], *arguments: Any) -> None:
         """Call `send`. If the cluster refuses compressed batches, turn compression off and call it again."""
@@ -136,3 +175,33 @@ class FailureProducer:
             log.info("process() ended with writes in flight; their input records will be redelivered: %s", error)
         finally:
             await self._admin.close()
+
+
+def uncompressed_size(record: Record, headers: List[Tuple[str, Optional[bytes]]]) -> int:
+    """Return the bytes in the record's key and raw value, and in `headers`."""
+    size = len(record.key or b"") + len(record.value or b"")
+    return size + sum(len(name) + len(value or b"") for name, value in headers)
+
+
+def _refused_size(error: ProduceError) -> int:
+    """Return the compressed size of a record that exceeds max.message.bytes, or 0 for any other failure."""
+    cause = _cause(error)
+    return cause.sent_bytes if isinstance(cause, RecordTooLargeError) else 0
+
+
+def _remedy(error: ProduceError) -> Optional[str]:
+    """Return what an operator must do if the record itself was refused, or else None."""
+    cause = _cause(error)
+    if _refused_size(error):
+        return "raise the topic's max.message.bytes to %d" % (_refused_size(error) + HEADER_BYTES)
+    if isinstance(cause, RecordTooLargeError):
+        return "raise the size limit that it exceeds"
+    if getattr(cause, "name", None) in _CONTENTS_REFUSED:
+        return "check the topic's configs"
+    return None
+
+
+def _cause(error: ProduceError) -> BaseException:
+    """If the broker disconnected instead of rejecting the record, its size is the cause of an unknown outcome."""
+    cause: BaseException = error.cause.cause if isinstance(error.cause, UncertainError) else error.cause
+    return cause

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from typing import TYPE_CHECKING, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Union
+from typing import TYPE_CHECKING, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Sequence, Union
 
 from kiel import clock, escaping
 from kiel.exc import (
@@ -29,14 +29,18 @@ MAX_BYTES = "max.message.bytes"
 RETENTION_MS = "retention.ms"
 RETENTION_BYTES = "retention.bytes"
 CLEANUP_POLICY = "cleanup.policy"
+MIN_REPLICAS = "min.insync.replicas"
 
 # The size allowance for the added headers
 HEADER_BYTES = 64 * 1024
 
+# The highest value of max.message.bytes
+MAX_SIZE_LIMIT = 2**31 - 1
+
 # Kafka's default retention. Dead letters get at least this much, because they wait for an operator.
 DEAD_LETTER_MS = 7 * 24 * 3600 * 1000
 
-# The poll interval and timeout while a new topic's metadata propagates
+# The poll interval and timeout while a new topic's metadata or a changed config propagates
 RETRY_SECONDS = 0.1
 PROPAGATION_SECONDS = 5.0
 
@@ -83,6 +87,17 @@ def _retention(configs: Mapping[str, Config]) -> Optional[float]:
     return math.inf if ms is not None and not 0 <= ms < 2**62 else ms
 
 
+def _min_replicas(source: Mapping[str, Config]) -> Optional[int]:
+    """Return the topic's own min.insync.replicas. Without one, it has the same default as any other topic."""
+    is_set = MIN_REPLICAS in source and source[MIN_REPLICAS].source == "topic"
+    return _number(source, MIN_REPLICAS) if is_set else None
+
+
+def _replication(partitions: Mapping[int, PartitionDescription]) -> int:
+    """Return a topic's replication factor, or 0 if the metadata omits its replicas."""
+    return max((len(each.replicas) for each in partitions.values()), default=0)
+
+
 def _as_config(retention: float) -> int:
     return -1 if retention == math.inf else int(retention)
 
@@ -100,11 +115,16 @@ def config_candidates(source: Mapping[str, Config], delay: Optional[int]) -> Lis
     pairs = dict.fromkeys(
         ((RETENTION_MS, ms), (MAX_BYTES, limit))
         for ms in (ideal, _number(source, RETENTION_MS), None)
-        for limit in (size and min(size + HEADER_BYTES, 2**31 - 1), size, None)
+        for limit in (size and min(size + HEADER_BYTES, MAX_SIZE_LIMIT), size, None)
     )
     found: List[Dict[str, Union[int, str]]] = [{name: value for name, value in pair if value} for pair in pairs]
     # The brokers' defaults may compact the topic or limit its size.
-    return [{**found[0], CLEANUP_POLICY: "delete", RETENTION_BYTES: -1}, *found]
+    found.insert(0, {**found[0], CLEANUP_POLICY: "delete", RETENTION_BYTES: -1})
+    min_replicas = _min_replicas(source)
+    if min_replicas is None:
+        return found
+    # The original is committed once its copy is acknowledged, so the copy must be as durable.
+    return [{**each, MIN_REPLICAS: min_replicas} for each in found] + found
 
 
 class FailureTopicAdmin:
@@ -196,19 +216,18 @@ class FailureTopicAdmin:
         name = spec.name
         source = await self._partitions(spec.source)
         configs = await self._configs(spec.source)
-        # Metadata may omit partitions and replicas.
+        # Metadata may omit partitions.
         count = max(spec.partitions, max(source, default=0) + 1)
-        replicas = max((len(each.replicas) for each in source.values()), default=0)
         if not exists:
             candidates = config_candidates(configs, spec.delay)
-            created = await self._create(name, count, replicas or None, candidates)
-            if created is None or created.get(RETENTION_MS) != candidates[0].get(RETENTION_MS):
+            created = await self._create(name, count, _replication(source) or None, candidates)
+            if created != candidates[0]:
                 await self.find([name], {name: 1})
-                await self._check_retention(name, spec, configs)
+                await self._check_configs(spec, configs)
         else:
             if spec.delay is not None:
                 await self._add_partitions(name, count)
-            await self._check_retention(name, spec, configs)
+            await self._check_configs(spec, configs)
         self._known.setdefault(name, {})[spec.source] = count
 
     async def _partitions(self, topic: str) -> Mapping[int, PartitionDescription]:
@@ -216,8 +235,9 @@ class FailureTopicAdmin:
 
     async def _configs(self, topic: str) -> Mapping[str, Config]:
         """Return those of the topic's configs that the cluster reports."""
+        names = [MAX_BYTES, RETENTION_MS, CLEANUP_POLICY, MIN_REPLICAS]
         try:
-            found = await self._admin.describe_configs("topic", topic, [MAX_BYTES, RETENTION_MS, CLEANUP_POLICY])
+            found = await self._admin.describe_configs("topic", topic, names)
         except (BrokerError, UnsupportedVersionError) as error:
             log.info("cannot read the configs of topic %s; process() continues without them: %s", topic, error)
             return {}
@@ -269,26 +289,89 @@ class FailureTopicAdmin:
             if error.name != "INVALID_PARTITIONS":
                 raise
 
-    async def _check_retention(self, name: str, spec: TopicSpec, source: Mapping[str, Config]) -> None:
-        """Extend a default retention that is too short. Warn about configs that still discard records."""
-        configs = await self._configs(name)
+    async def size_limit(self, name: str) -> Optional[int]:
+        """Return the topic's max.message.bytes, or None if the cluster does not report it."""
+        return _number(await self._configs(name), MAX_BYTES)
+
+    async def raise_size_limit(self, name: str, sizes: Sequence[int]) -> bool:
+        """Make the topic accept the first of these record sizes that the cluster allows. Return whether it does."""
+        # Concurrent calls must not lower each other's limit.
+        async with self._lock:
+            limit = await self.size_limit(name)
+            if limit is None:
+                return False
+            for size in sizes:
+                wanted = min(size + HEADER_BYTES, MAX_SIZE_LIMIT)
+                if limit >= wanted or await self._set_config(name, MAX_BYTES, wanted):
+                    return True
+            return False
+
+    async def _set_config(self, name: str, config: str, value: Union[int, str]) -> bool:
+        """Return whether the cluster has accepted the change."""
+        try:
+            await self._admin.alter_configs("topic", {name: {config: value}})
+        except (BrokerError, UnsupportedVersionError) as error:
+            log.info("cannot set %s of topic %s to %s: %s", config, name, value, error)
+            return False
+        log.info("set %s of topic %s to %s", config, name, value)
+        return True
+
+    async def _replace_default(
+        self, name: str, configs: Mapping[str, Config], config: str, value: Union[int, str]
+    ) -> bool:
+        """Like ``_set_config``, but keep a value that has been set for this topic."""
+        return configs[config].source != "topic" and await self._set_config(name, config, value)
+
+    async def _check_configs(self, spec: TopicSpec, source: Mapping[str, Config]) -> None:
+        """Replace unsafe defaults. Raise ConfigurationError if the topic would still discard records before use."""
+        configs = await self._configs(spec.name)
         if CLEANUP_POLICY in configs and "compact" in (configs[CLEANUP_POLICY].value or ""):
-            text = "retry or dead-letter topic %s is compacted, so it keeps only the last record of each key; "
-            log.warning(text + "set its cleanup.policy to delete", name)
-        needed = _retention(source) if spec.delay is None else spec.delay + 1
+            await self._end_compaction(spec.name, configs)
+            # Its retention applies from now on.
+            configs = {config: each for config, each in configs.items() if config != CLEANUP_POLICY}
+        if spec.delay is None:
+            await self._check_dead_letter_retention(spec, configs, source)
+        else:
+            await self._check_retry_retention(spec.name, spec.delay, configs)
+        await self._check_min_replicas(spec, configs, source)
+
+    async def _end_compaction(self, name: str, configs: Mapping[str, Config]) -> None:
+        if not await self._replace_default(name, configs, CLEANUP_POLICY, "delete"):
+            text = "retry or dead-letter topic %s is compacted, so it would keep only the last record of each key; "
+            raise ConfigurationError(text % name + "set its cleanup.policy to delete")
+
+    async def _check_retry_retention(self, name: str, delay: int, configs: Mapping[str, Config]) -> None:
+        retention = _retention(configs)
+        if retention is None or retention > delay:
+            return
+        wanted = _as_config(delay + retention)
+        if not await self._replace_default(name, configs, RETENTION_MS, wanted):
+            text = "records in topic %s would expire before their retry is due; set its retention.ms to %d, "
+            raise ConfigurationError(text % (name, wanted) + "or shorten retry_later_ms")
+
+    async def _check_dead_letter_retention(
+        self, spec: TopicSpec, configs: Mapping[str, Config], source: Mapping[str, Config]
+    ) -> None:
+        needed = _retention(source)
         retention = _retention(configs)
         if needed is None or retention is None or retention >= needed:
             return
-        wanted = _as_config(needed if spec.delay is None else spec.delay + retention)
-        if configs[RETENTION_MS].source != "topic":
-            try:
-                await self._admin.alter_configs("topic", {name: {RETENTION_MS: wanted}})
-                log.info("set retention.ms of topic %s to %d", name, wanted)
-                return
-            except (BrokerError, UnsupportedVersionError) as error:
-                log.info("cannot set retention.ms of topic %s: %s", name, error)
-        when = "sooner than those of topic %s" % spec.source if spec.delay is None else "before their retry is due"
-        log.warning("records in topic %s expire %s; set its retention.ms to %d", name, when, wanted)
+        if not await self._replace_default(spec.name, configs, RETENTION_MS, _as_config(needed)):
+            text = "records in topic %s expire sooner than those of topic %s; set its retention.ms to %d"
+            log.warning(text, spec.name, spec.source, _as_config(needed))
+
+    async def _check_min_replicas(
+        self, spec: TopicSpec, configs: Mapping[str, Config], source: Mapping[str, Config]
+    ) -> None:
+        needed = _min_replicas(source)
+        current = _number(configs, MIN_REPLICAS)
+        if needed is None or current is None or current >= needed:
+            return
+        # A topic with fewer replicas than that would refuse every write.
+        replicas = _replication(await self._partitions(spec.name))
+        if replicas < needed or not await self._replace_default(spec.name, configs, MIN_REPLICAS, needed):
+            text = "topic %s is less durable than topic %s; give it the same replication factor, and set its "
+            log.warning(text + "min.insync.replicas to %d", spec.name, spec.source, needed)
 
 
 def _cannot_grow(name: str, remedy: str, error: Exception) -> ConfigurationError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import logging
 from typing import Any, Callable, Dict, Hashable, List, Optional, Set, Tuple
 
 from kiel import clock, escaping
@@ -17,6 +18,9 @@ QUIET_SECONDS = 40.0
 
 # The same for an unreadable topic, which is fetched every second
 READABLE_SECONDS = 5.0
+
+# This step fails no probe: it holds one key, and every other member would fail in the same way.
+REFUSED_RECORD_STEP = "writing a refused record to a retry or dead-letter topic"
 
 _RETRYING = "group %s: %s failed; retrying: %s"
 
@@ -64,6 +68,12 @@ class RecurringErrors:
         """Log and keep the failure of a `step` that is repeated after `pause` seconds. The log prefers `detail`."""
         self._keep(step, error, topic, pause, caller, clock.now())
         self._warnings.warning(_RETRYING, self._group, step, detail or error, key=(step, topic, type(error)))
+
+    def record_refused(self, error: BaseException, topic: str, pause: float, origin: str, caller: Hashable) -> None:
+        """Like ``retrying``, for the record at `origin` that a retry or dead-letter topic refuses."""
+        self._keep(REFUSED_RECORD_STEP, error, topic, pause, caller, clock.now())
+        text = "group %s: %s stays uncommitted, and later records of its key wait for it: %s"
+        self._warnings.log(logging.ERROR, text, self._group, origin, error, key=(REFUSED_RECORD_STEP, topic))
 
     def request_failed(self, step: str, error: BaseException, started_at: float, pause: float = 0.0) -> None:
         """Like ``retrying``, but log a retriable Kafka error only once, when it has outlasted a leader election."""

@@ -352,8 +352,9 @@ class RetryConsumer:
         unscanned = self._unscanned()
 
         def has_space(tp: TP) -> bool:
+            source = self._tracker.source_of(tp)
             # An unscanned retry partition may hold older records of the same key.
-            is_held = self._tracker.source_of(tp) in unscanned
+            is_held = source in unscanned or self._group.ownership.awaits_callback(source)
             return not (is_held or self._tracker.is_full(tp, self._context.capacity, now))
 
         for tp in self._due.take(now, has_space, self._deliver):

@@ -75,9 +75,15 @@ def test_futures_from_on_failure_on_event_and_rebalance_callbacks_are_awaited(or
         if len(calls) == 1:
             raise OSError("disk full")
 
+    loads = [ValueError("no offsets yet")]
+
+    def load():
+        if loads:
+            raise loads.pop()
+
     async def scenario():
         await produce_orders(orders, 1)
-        consumer = member(orders, post_rebalance_callback=lambda *_: pool.submit(int, "rebalance"))
+        consumer = member(orders, post_rebalance_callback=lambda *_: pool.submit(load))
         processing = consumer.process(
             reject,
             on_failure=lambda *arguments: pool.submit(archive, *arguments),
@@ -90,7 +96,7 @@ def test_futures_from_on_failure_on_event_and_rebalance_callbacks_are_awaited(or
         assert calls == [0, 0] and await total_committed(orders) == 1
 
     asyncio.run(scenario())
-    for text in "disk full", "on_event failed", "<lambda> failed":
+    for text in "disk full", "on_event failed", "post_rebalance_callback failed":
         logbook.expect(text)
 
 

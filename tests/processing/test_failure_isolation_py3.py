@@ -212,13 +212,15 @@ def test_program_exit_does_not_count_as_an_attempt(brokers, unclosed):
     assert sorted(handled) == list(range(40))
 
 
-def test_unprintable_errors_and_base_exceptions_are_dead_lettered(brokers, logbook):
+def test_unprintable_errors_and_rust_panics_are_dead_lettered(brokers, logbook):
     class Silent(Exception):
         def __str__(self):
             return None
 
     class Panic(BaseException):
-        """An exception that is not an Exception subclass, as an extension module may raise."""
+        """PyO3's PanicException."""
+
+        __module__ = "pyo3_runtime"
 
     async def scenario():
         await produce_orders(brokers, 5, keys=1)

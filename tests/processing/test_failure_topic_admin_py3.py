@@ -23,6 +23,7 @@ class HostedAdmin:
         self.caps = dict(caps)
         self.error = error
         self.topic_errors = {}
+        self.source = "topic"  # of every config
 
     def track(self, name):
         assert name in self.topics or name in self.topic_errors
@@ -41,7 +42,8 @@ class HostedAdmin:
     async def describe_configs(self, kind, name, keys):
         if self.configs[name] is None:
             raise DENIED
-        return {name: {key: SimpleNamespace(value=each, source="topic") for key, each in self.configs[name].items()}}
+        configs = self.configs[name]
+        return {name: {key: SimpleNamespace(value=each, source=self.source) for key, each in configs.items()}}
 
     async def create_topics(self, name, partitions, replication, configs):
         if self.error is not None:
@@ -51,6 +53,12 @@ class HostedAdmin:
         assert (partitions, replication) == (3, None)
         self.topics[name] = range(3)
         self.configs[name] = {key: str(value) for key, value in configs.items()}
+
+    async def alter_configs(self, kind, changes):
+        for name, configs in changes.items():
+            if any(configs.get(key, 0) > cap for key, cap in self.caps.items()):
+                raise kiel.BrokerError(44, "POLICY_VIOLATION", False)
+            self.configs[name].update({key: str(value) for key, value in configs.items()})
 
     async def create_partitions(self, totals):
         raise self.error
@@ -87,9 +95,43 @@ def test_dead_letter_retention_is_at_least_7_days_and_source_retention(days, pol
     assert HostedAdmin({"retention.ms": str(days * DAY), "cleanup.policy": policy}).prepare(None)[0] == str(ms)
 
 
-def test_retention_capped_below_the_delay_is_logged(logbook):
-    HostedAdmin({"retention.ms": str(DAY)}, {"retention.ms": DAY}).prepare(2 * DAY)
-    logbook.expect("expire before their retry is due")
+def test_retention_capped_below_the_delay_raises():
+    with pytest.raises(kiel.ConfigurationError, match="expire before their retry is due; set its retention.ms"):
+        HostedAdmin({"retention.ms": str(DAY)}, {"retention.ms": DAY}).prepare(2 * DAY)
+
+
+def test_min_insync_replicas_is_kept_when_another_config_is_capped():
+    admin = HostedAdmin({"retention.ms": str(DAY), "min.insync.replicas": "2"}, {"retention.ms": DAY})
+    admin.prepare(1000)
+    assert admin.configs["new"] == {"retention.ms": str(DAY), "min.insync.replicas": "2"}
+
+
+def test_cluster_that_refuses_min_insync_replicas_gets_the_other_configs():
+    admin = HostedAdmin({"retention.ms": str(DAY), "min.insync.replicas": "2"}, {"min.insync.replicas": 1})
+    assert admin.prepare(1000)[0] == str(DAY + 1000)
+
+
+@pytest.mark.parametrize(
+    "cap, is_raised, limit",
+    [(10**8, True, 5000000 + 65536), (2000000, True, 1500000 + 65536), (1000000, False, 1000000)],
+)
+def test_size_limit_is_raised_as_far_as_the_cluster_allows(cap, is_raised, limit):
+    async def run():
+        return await FailureTopicAdmin(admin).raise_size_limit("orders", [5000000, 1500000])
+
+    admin = HostedAdmin({"max.message.bytes": "1000000"}, {"max.message.bytes": cap})
+    assert asyncio.run(run()) is is_raised
+    assert admin.configs["orders"] == {"max.message.bytes": str(limit)}
+
+
+@pytest.mark.parametrize("configs, is_accepted", [({"max.message.bytes": "9000000"}, True), ({}, False)])
+def test_higher_or_unknown_size_limit_is_not_changed(configs, is_accepted):
+    async def run():
+        return await FailureTopicAdmin(admin).raise_size_limit("orders", [5000000])
+
+    admin = HostedAdmin(dict(configs))
+    assert asyncio.run(run()) is is_accepted
+    assert admin.configs["orders"] == configs
 
 
 @pytest.mark.parametrize(
@@ -121,9 +163,18 @@ def test_topic_hidden_by_acls_raises_error_that_names_write_permission(delay, mo
 
 @pytest.mark.parametrize("delay", [None, 1000])
 @pytest.mark.parametrize("policy", ["compact", "compact,delete"])
-def test_compacted_retry_or_dead_letter_topic_logs_a_warning(policy, delay, logbook):
+def test_compacted_retry_or_dead_letter_topic_raises(policy, delay):
     admin = HostedAdmin({})
     admin.topics["new"] = range(3)
     admin.configs["new"] = {"cleanup.policy": policy}
-    admin.prepare(delay)
-    logbook.expect("topic new is compacted")
+    with pytest.raises(kiel.ConfigurationError, match="topic new is compacted.*set its cleanup.policy to delete"):
+        admin.prepare(delay)
+
+
+def test_compaction_that_is_only_the_brokers_default_is_turned_off():
+    admin = HostedAdmin({})
+    admin.source = "server.properties"
+    admin.topics["new"] = range(3)
+    admin.configs["new"] = {"cleanup.policy": "compact", "retention.ms": "500"}
+    admin.prepare(1000)
+    assert admin.configs["new"] == {"cleanup.policy": "delete", "retention.ms": "1500"}

@@ -358,7 +358,7 @@ def test_rebalance_callback_sets_offsets_and_callback_errors_are_logged(brokers,
         assert seen == [4, 5, 1, 2, 3, 4, 5] and await total_committed(brokers) == 6
 
     asyncio.run(scenario())
-    logbook.expect("part failed")
+    logbook.expect("pre_rebalance_callback failed")
 
 
 @pytest.mark.usefixtures("both_group_protocols")
