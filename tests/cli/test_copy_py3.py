@@ -87,7 +87,7 @@ def test_copies_selected_offsets_or_partition_to_another_cluster(cluster, ini, k
         (["source", "source"], "source onto itself"),
         (["source", "source", "--to-brokers", "{same}"], "source onto itself"),
         (["source", "small"], "too few partitions.*topics add-partitions small 3.*--any-partition"),
-        (["source", "nowhere"], UNKNOWN_TOPIC_ERROR),
+        (["source", "nowhere"], "target topic nowhere does not exist.*topics create nowhere --partitions 3"),
         (["nowhere", "small"], UNKNOWN_TOPIC_ERROR),
     ],
 )

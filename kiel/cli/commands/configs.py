@@ -4,13 +4,28 @@ from __future__ import annotations
 
 import argparse
 import difflib
-from typing import Mapping, Optional
+import math
+from typing import List, Mapping, Optional
 
 from kiel import Admin
 from kiel.cli.commands import changes, command_runner, output
 from kiel.clients.admin.configs import KINDS, OWN, Config
 from kiel.exc import ConfigurationError
 from kiel.protocol.incremental_alter_configs import IncrementalAlterConfigsRequest
+
+# Lowering one of these deletes records. A broker's "log." configs apply to all of its topics.
+RETENTION_LIMITS = (
+    "retention.ms",
+    "retention.bytes",
+    "delete.retention.ms",
+    "min.compaction.lag.ms",
+    "log.retention.ms",
+    "log.retention.bytes",
+    "log.cleaner.delete.retention.ms",
+    "log.cleaner.min.compaction.lag.ms",
+)
+DELETING_SWITCHES = "unclean.leader.election.enable", "remote.log.delete.on.disable"
+CLEANUP_POLICIES = "cleanup.policy", "log.cleanup.policy"
 
 
 def add_to(commands: command_runner.Subparsers) -> None:
@@ -28,6 +43,8 @@ def add_to(commands: command_runner.Subparsers) -> None:
     for each in (appended, subtracted):
         each.add_argument("settings", metavar="CONFIG=ITEM,...", nargs="+", help="such as cleanup.policy=compact")
     reset.add_argument("settings", metavar="CONFIG", nargs="+", help="such as retention.ms")
+    for each in (changed, reset, appended):
+        command_runner.add_yes(each)
 
 
 async def _describe(args: argparse.Namespace, admin: Admin) -> None:
@@ -42,6 +59,8 @@ async def _set(args: argparse.Namespace, admin: Admin) -> None:
     if args.action != "set" and len(values) < len(args.settings):
         raise ConfigurationError("name each config once, and separate its items with commas")
     found = await changes.current(admin, "the configs", admin.describe_configs(args.kind, args.name))
+    if args.action != "subtract":
+        _confirm_deletion(args, found[args.name] if found else {}, values)
     with changes.reported(lambda: _report(args, found[args.name], values) if found else None):
         await admin.alter_configs(args.kind, {args.name: values}, operation=args.action)
     command_runner.done(args, "set" if args.action == "set" else args.action + "ed", list(values))
@@ -60,12 +79,49 @@ async def _unset(args: argparse.Namespace, admin: Admin) -> None:
             raise ConfigurationError("topic %s has no config %s; %s" % (args.name, output.plain(name), hint))
     values = dict.fromkeys(args.settings)
     overrides = {name: None for name in values if _is_override(args, current.get(name))}
+    _confirm_deletion(args, current, overrides)
     with changes.reported(lambda: _report(args, current, overrides)):
         await admin.alter_configs(args.kind, {args.name: values})
     command_runner.done(args, "unset", args.settings)
     for name in args.settings:
         if name not in overrides:
             output.warn("%s %s had no override for %s" % (args.kind, args.name or "defaults", name))
+
+
+def _confirm_deletion(
+    args: argparse.Namespace, before: Mapping[str, Config], values: Mapping[str, Optional[str]]
+) -> None:
+    texts = []
+    for name, value in values.items():
+        old = before.get(name)
+        if _can_delete_records(name, None if old is None else old.value, value):
+            new = output.plain(_text_after(args.action, old, value))
+            texts.append("%s from %s to %s" % (name, _text_before(args, old), new))
+    if texts:
+        command_runner.confirm(args, "Changing %s can delete existing records. Continue?" % " and ".join(texts))
+
+
+def _can_delete_records(name: str, old: Optional[str], new: Optional[str]) -> bool:
+    """None stands for a value that is unknown: an unreadable old one, or a new one that is the default."""
+    if name in CLEANUP_POLICIES:
+        return new is None or not set(_items(new)) <= set(_items(old))
+    if name in DELETING_SWITCHES:
+        return (new or "").strip().lower() == "true" and old != "true"
+    if name not in RETENTION_LIMITS:
+        return False
+    try:
+        return new is None or _limit(new) < _limit(old or "-1")
+    except ValueError:
+        # Kafka rejects the value.
+        return False
+
+
+def _limit(text: str) -> float:
+    return math.inf if int(text) < 0 else int(text)
+
+
+def _items(text: Optional[str]) -> List[str]:
+    return [each.strip() for each in (text or "").split(",") if each.strip()]
 
 
 def _is_override(args: argparse.Namespace, config: Optional[Config]) -> bool:
@@ -105,7 +161,7 @@ def _text_after(action: str, old: Optional[Config], value: Optional[str]) -> str
     if old is None or old.is_secret:
         return "(new value)"
     if action != "set":
-        items, given = ([each.strip() for each in text.split(",") if each.strip()] for text in (old.value or "", value))
+        items, given = _items(old.value), _items(value)
         kept = dict.fromkeys(items + given) if action == "append" else [each for each in items if each not in given]
         value = ",".join(kept)
     return value or '""'

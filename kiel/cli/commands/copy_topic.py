@@ -5,17 +5,20 @@ from __future__ import annotations
 import argparse
 import asyncio
 import collections
+import contextlib
 import logging
+import math
 import sys
-from typing import Any, Deque, Dict, List, Sequence, Tuple
+import time
+from typing import Any, Deque, Dict, Iterator, List, Sequence, Tuple
 
 from kiel import Record, RecordMetadata, clock, settings
 from kiel.cli import options
 from kiel.cli.commands import command_runner, output, signals
-from kiel.cli.commands.records import offset_bounds, producer_options
+from kiel.cli.commands.records import offset_bounds, producer_options, target_topic
 from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, RangeReader, RangeResolver
 from kiel.clients.single import SingleConsumer
-from kiel.exc import DeadlineError, KielError, UsageError
+from kiel.exc import DeadlineError, KielError, ProduceError, UncertainError, UsageError
 from kiel.futures import shielded
 
 DESCRIPTION = """\
@@ -33,6 +36,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
     parser.add_argument("target", metavar="TARGET", help="topic to write")
     offset_bounds.add_to(parser, "beginning", "end")
     producer_options.add_to(parser)
+    target_topic.add_to(parser)
     parser.add_argument(
         "--isolation",
         choices=("read_uncommitted", "read_committed"),
@@ -88,6 +92,10 @@ class CopyTopicCommand:
         self._source = args.source
         self._target = args.target
         self._source_settings = source_settings
+        self._target_settings = target_settings
+        self._allows_expired = args.allow_expired
+        self._retention_ms = math.inf
+        self._risk = target_topic.RejectionRisk({})
         self._partitions = args.partition or ()
         self._keeps_partitions = not args.any_partition
         self._begin = offset_bounds.parse("--from", args.begin or "beginning")
@@ -109,8 +117,10 @@ class CopyTopicCommand:
 
     async def run(self) -> None:
         try:
-            await self._consumer.connect()
-            await self._producer.connect()
+            with self._errors_of("source"):
+                await self._consumer.connect()
+            with self._errors_of("target"):
+                await self._producer.connect()
             # Until now, warnings would only have repeated the error that ends the command.
             logging.getLogger().setLevel(logging.WARNING)
             await self._copy(await self._open_range())
@@ -124,6 +134,19 @@ class CopyTopicCommand:
                     pass
         self._show()
 
+    def _with_cluster(self, side: str, error: KielError) -> str:
+        """Name the cluster, because the error and the commands that it advises would fit both."""
+        return str(error) if self._target_settings is self._source_settings else "%s cluster: %s" % (side, error)
+
+    @contextlib.contextmanager
+    def _errors_of(self, side: str) -> Iterator[None]:
+        try:
+            yield
+        except KielError as error:
+            if self._target_settings is self._source_settings:
+                raise
+            raise KielError(self._with_cluster(side, error)) from error
+
     def _show(self) -> None:
         if self._is_json:
             output.show_json({"records": self._count, "copied_up_to": self._copied})
@@ -132,10 +155,17 @@ class CopyTopicCommand:
 
     async def _open_range(self) -> Tuple[RangeReader, int]:
         """Seek to the start of the range, and return (reader, number of offsets in the range)."""
-        partitions = await offset_bounds.partitions_of(self._consumer, self._source, self._partitions, is_bounded=True)
-        await self._check_target(partitions)
-        async with RangeResolver(self._source, partitions, self._is_read_committed, self._source_settings) as resolver:
-            found = await resolver.resolve(self._begin, self._until)
+        with self._errors_of("source"):
+            partitions = await offset_bounds.partitions_of(
+                self._consumer, self._source, self._partitions, is_bounded=True
+            )
+        with self._errors_of("target"):
+            await self._check_target(partitions)
+        await self._read_configs()
+        resolver = RangeResolver(self._source, partitions, self._is_read_committed, self._source_settings)
+        with self._errors_of("source"):
+            async with resolver:
+                found = await resolver.resolve(self._begin, self._until)
         self._copied = dict(found.starts)
         return await found.open(self._consumer, self._source), found.size
 
@@ -146,13 +176,30 @@ class CopyTopicCommand:
             raise _same_topic_error(self._source)
         # The target must exist: an auto-created topic would get the default partition count.
         self._producer.cluster.auto_create = False
-        existing = await offset_bounds.partitions_of(self._producer, self._target)
+        try:
+            existing = await offset_bounds.partitions_of(self._producer, self._target)
+        except UsageError:
+            raise UsageError(
+                "target topic %s does not exist; with the target's connection options, run `kiel topics create %s "
+                "--partitions %d`" % (self._target, self._target, partitions[-1] + 1)
+            ) from None
         if self._keeps_partitions and not set(partitions) <= set(existing):
             raise UsageError(
                 "target topic %s has too few partitions (%d): copying %s requires %d; run `kiel topics "
                 "add-partitions %s %d`, or use --any-partition to partition by key"
                 % (self._target, len(existing), self._source, partitions[-1] + 1, self._target, partitions[-1] + 1)
             )
+
+    async def _read_configs(self) -> None:
+        configs = await target_topic.read_configs(self._target_settings, self._target)
+        self._risk = target_topic.RejectionRisk(configs)
+        retention_ms = target_topic.retention_ms(configs)
+        if self._allows_expired or retention_ms == math.inf:
+            return
+        # Kafka deletes whole segments, so a source with the same retention also has some expired records.
+        source_configs = await target_topic.read_configs(self._source_settings, self._source)
+        if retention_ms < target_topic.retention_ms(source_configs):
+            self._retention_ms = retention_ms
 
     # -- copying
 
@@ -164,24 +211,38 @@ class CopyTopicCommand:
         try:
             while not reader.is_finished:
                 records = await reader.records(BATCH_RECORDS)
-                sent.append(self._send(records))
+                target_topic.refuse_expired(self._target, self._retention_ms, (each.timestamp for each in records))
+                await self._send_in_order(records, sent)
                 reader.handled()
-                if len(sent) == MAX_BATCHES_IN_FLIGHT:
+                if len(sent) >= MAX_BATCHES_IN_FLIGHT:
                     await self._await_first(sent)
                     if clock.now() >= reported_at + output.PROGRESS_SECONDS:
                         reported_at = clock.now()
                         progress.show("%d of about %d records" % (self._count, total))
-            while sent:
-                await self._await_first(sent)
+            await self._await_all(sent)
         except (KielError, asyncio.CancelledError) as error:
             progress.clear()
             state = self._resume_hint(await self._settle(sent))
             if isinstance(error, KielError):
-                raise KielError("%s. %s" % (error, state)) from error
+                side = "target" if isinstance(error, (ProduceError, UsageError)) else "source"
+                raise KielError("%s. %s" % (self._with_cluster(side, error), state)) from error
             sys.stderr.write("kiel copy: stopped\n%s\n" % state)
             raise
         progress.clear()
         reader.warn_if_empty()
+
+    async def _send_in_order(self, records: Sequence[Record], sent: Deque[_Sent]) -> None:
+        """Send nothing beside a record that the target may reject, so that a failure leaves no gap."""
+        now_ms = time.time() * 1000
+        start = 0
+        for index, record in enumerate(records):
+            if self._risk.applies_to(record, now_ms):
+                for part in records[start:index], [record]:
+                    sent.append(self._send(part))
+                    await self._await_all(sent)
+                self._risk.note_accepted(record)
+                start = index + 1
+        sent.append(self._send(records[start:]))
 
     def _send(self, records: Sequence[Record]) -> _Sent:
         return records, [
@@ -196,6 +257,10 @@ class CopyTopicCommand:
             )
             for each in records
         ]
+
+    async def _await_all(self, sent: Deque[_Sent]) -> None:
+        while sent:
+            await self._await_first(sent)
 
     async def _await_first(self, sent: Deque[_Sent]) -> None:
         """Wait until the first batch is acknowledged."""
@@ -213,26 +278,38 @@ class CopyTopicCommand:
         self._count += len(records)
 
     async def _settle(self, sent: Deque[_Sent]) -> bool:
-        """After a failure, record each partition's progress up to its first gap. Return whether there are gaps."""
+        """After a failure, record each partition's progress up to its first gap.
+
+        Return whether records beyond that may have been written.
+        """
         try:
             await self._producer.flush(self._timeout_ms)
         except KielError:
             # Records that are still unacknowledged count as not copied.
             pass
         failed = set()
+        may_duplicate = False
         for records, futures in sent:
             for record, future in zip(records, futures):
                 if not future.done() or future.exception() is not None:
                     failed.add(record.partition)
-                elif record.partition not in failed:
+                    may_duplicate = may_duplicate or _is_uncertain(future)
+                elif record.partition in failed:
+                    may_duplicate = True
+                else:
                     self._mark_copied([record])
-        return bool(failed)
+        return may_duplicate
 
     def _resume_hint(self, has_gaps: bool) -> str:
         """Describe the progress and how to resume."""
         offsets = ",".join("%d=%d" % item for item in sorted(self._copied.items()))
         gaps = " Some later records may also have been copied; resuming would duplicate them." if has_gaps else ""
         return "%d records were copied.%s To resume, repeat the command with --from %s" % (self._count, gaps, offsets)
+
+
+def _is_uncertain(future: asyncio.Future[RecordMetadata]) -> bool:
+    """Whether a record without an acknowledgement may have been written."""
+    return not future.done() or isinstance(getattr(future.exception(), "cause", None), (DeadlineError, UncertainError))
 
 
 _Sent = Tuple[Sequence[Record], List["asyncio.Future[RecordMetadata]"]]

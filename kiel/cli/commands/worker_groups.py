@@ -1,13 +1,18 @@
-"""Protects the groups of workers with ``partitions=``, which Kafka cannot see."""
+"""Protects the groups whose consumers Kafka cannot see: workers with ``partitions=``, and GroupedConsumers."""
 
 from __future__ import annotations
 
 import argparse
 
 from kiel import Admin
-from kiel.cli.commands import output
+from kiel.clients.admin.groups import COMMIT_METADATA_PREFIXES
 from kiel.coordination import commit_tags
-from kiel.exc import BrokerError, UnsupportedVersionError
+from kiel.exc import AdminError, BrokerError, UnsupportedVersionError, UsageError
+
+# ``kiel consume`` starts its member's name with this, so that a later run recognizes its commits.
+COMMAND_NAME = "kiel-consume/"
+
+_HARM = "Joining would make their commits fail and skip their records; omit --group"
 
 
 def add_to(parser: argparse.ArgumentParser) -> None:
@@ -18,17 +23,31 @@ def add_to(parser: argparse.ArgumentParser) -> None:
     )
 
 
-async def warn_before_joining(admin: Admin, group: str, topic: str) -> None:
-    """This cannot refuse, because a script may resume where stopped workers have left off."""
+async def refuse_invisible_members(admin: Admin, group: str, topic: str, has_checked_zookeeper: bool) -> None:
+    """Raise UsageError if the commit metadata shows consumers that Kafka cannot see, which may still be running."""
     try:
         # A member blocks the commits for every topic.
         committed = await admin.committed(group, metadata=True)
     except (BrokerError, UnsupportedVersionError):
         committed = await admin.committed(group, topic, metadata=True)
-    commits = [commit for each in committed.values() for commit in each.values()]
-    if any(commit_tags.is_from_worker(each.metadata) for each in commits):
-        output.warn(
-            "group %s has commits of workers with partitions=. If any still run, stop this command and omit --group: "
-            "joining makes their commits fail, skips their records, and lets Kafka expire their offsets. Otherwise, "
-            "--workers-stopped hides this warning" % group
-        )
+    texts = [commit.metadata for each in committed.values() for commit in each.values()]
+    if any(map(commit_tags.is_from_worker, texts)):
+        text = "group %s has commits of workers with partitions=. %s, or stop them and pass --workers-stopped"
+        raise UsageError(text % (group, _HARM))
+    if has_checked_zookeeper or not any(map(_is_from_application, texts)):
+        return
+    if not await _has_been_joined(admin, group):
+        text = "group %s may have running GroupedConsumers. %s, or pass a working --zookeeper to check for them"
+        raise UsageError(text % (group, _HARM))
+
+
+def _is_from_application(metadata: str) -> bool:
+    return metadata.startswith(COMMIT_METADATA_PREFIXES) and not metadata.startswith("committed by " + COMMAND_NAME)
+
+
+async def _has_been_joined(admin: Admin, group: str) -> bool:
+    """Whether the group's members join through Kafka. Before 0.10.1, Kafka forgets that when the last one leaves."""
+    try:
+        return bool((await admin.describe_groups(group))[group].protocol_type)
+    except AdminError:
+        return False

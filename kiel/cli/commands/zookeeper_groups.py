@@ -24,26 +24,27 @@ CHECK_TIMEOUT_MS = 3000
 HINT = "Kafka cannot see the members of a GroupedConsumer group; pass --zookeeper to include them"
 
 
-async def refuse_if_active(args: argparse.Namespace) -> None:
-    """Raise UsageError if the group has members in ZooKeeper. Only warn if ZooKeeper cannot be read."""
+async def refuse_if_active(args: argparse.Namespace) -> bool:
+    """Raise UsageError if the group has members in ZooKeeper. Return whether ZooKeeper could be checked."""
+    if not args.zookeeper:
+        return False
     try:
         members = await _member_names(args)
     except (ConfigurationError, ZooKeeperError) as error:
-        text = "joining group %s without checking for GroupedConsumer members: %s"
+        text = "cannot check group %s for GroupedConsumer members in ZooKeeper: %s"
         output.warn(text % (args.group, error_rewriting.with_flags(str(error))))
-        return
+        return False
     if members:
         raise UsageError(
             "group %s has %d active GroupedConsumer member(s) in ZooKeeper. Joining it would make their commits fail "
             "and skip their records; omit --group, or use another group" % (args.group, len(members))
         )
+    return True
 
 
 async def _member_names(args: argparse.Namespace) -> List[str]:
     """Ask all servers at once, because one client could spend the whole timeout on a dead server."""
     zookeeper = options.zookeeper_settings(args)
-    if not zookeeper:
-        return []
     servers = each_server(zookeeper["zk_hosts"])
     inspectors = [GroupInspector(server, zookeeper["zk_options"], CHECK_TIMEOUT_MS, logging.INFO) for server in servers]
     errors = []
