@@ -48,7 +48,8 @@ def test_next_lookup_uses_another_broker_after_coordinator_not_available():
         first, second, third = yield find_repeatedly(client, 3)
         assert isinstance(first, BrokerError) and first.code == COORDINATOR_NOT_AVAILABLE
         assert (second, third) == (3, 3)
-        assert [len(broker.seen("group_coordinator")) for broker in cluster.brokers] == [1, 1, 1]
+        # Broker 3 has named itself, so the others were also its witnesses.
+        assert [len(broker.seen("group_coordinator")) for broker in cluster.brokers] == [2, 2, 1]
         yield client.close()
 
 
