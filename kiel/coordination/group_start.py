@@ -19,6 +19,10 @@ _TAG = re.compile(r" kiel-start=([0-9]{1,18}),([0-9]{1,10}),([01])\Z")
 # already had untagged commits, so it really began at an unknown earlier time. Earlier starts sort first.
 GroupStart = collections.namedtuple("GroupStart", ("time", "partition_count", "is_takeover"))
 
+# The start of a group under "earliest". All partitions count as added, so a member with "latest" that finds one without
+# an offset, as after a rollback to kiel 0.19, reads it from the beginning.
+FROM_BEGINNING = GroupStart(0, 0, False)
+
 
 def write(metadata, start):
     # type: (str, GroupStart) -> str

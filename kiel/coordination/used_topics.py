@@ -131,7 +131,9 @@ class UsedTopics(object):
 
     def store_starts(self, topics):
         # type: (Iterable[str]) -> None
-        """Commit the start positions of these topics although they are not in use, because the group needs them."""
+        """Commit the start positions of these topics although they are not in use, because "latest" needs them."""
+        if self._group.client.auto_offset_reset == "earliest":
+            return
         added = [topic for topic in topics if self._subscription.covers(topic) and not self.stores_start(topic)]
         self._stored.update(added)
         readers = self._group.assignment.fetcher.readers

@@ -20,10 +20,11 @@ pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 def test_commit_after_a_blocking_batch_needs_no_retry(kiel_cluster, kiel_zookeeper, autocommit):
     kiel_cluster.create_topic("t", 1)
     kiel_cluster.produce("t", 0)
-    options = dict(auto_offset_reset="earliest", autocommit=autocommit)
+    options = dict(autocommit=autocommit)
     consumer = yield connected(kiel.GroupedConsumer(kiel_cluster.brokers, "g", kiel_zookeeper.hosts, **options))
     try:
         assert (yield consumer.consume("t", timeout_ms=30000)) == [0]
+        yield consumer.wait_until_ready()  # for the commit of the start position
         # In a backlog, each retry would meet the next blocking batch. Here none is due before the test ends.
         consumer.retry_backoff_ms = 600000
         consumer.retry_backoff_max_ms = 600000
@@ -48,12 +49,12 @@ def test_close_does_not_await_an_unresponsive_zookeeper(kiel_cluster, kiel_zooke
         kiel_cluster.brokers,
         "g",
         ["127.0.0.1:%d" % relay.port],
-        auto_offset_reset="earliest",
         pre_rebalance_callback=lambda *_: states.append(consumer.allocator.link.session.state),
     )
     try:
         yield connected(consumer)
         assert (yield consumer.consume("t", timeout_ms=30000)) == [0]
+        yield consumer.wait_until_ready()  # for the commit of the start position
         # close() makes only one attempt, as with a short timeout.
         consumer.retry_backoff_ms = 600000
         consumer.retry_backoff_max_ms = 600000
@@ -76,10 +77,11 @@ def test_close_does_not_await_an_unresponsive_zookeeper(kiel_cluster, kiel_zooke
 def test_commit_outlasts_another_loops_blocking_batch(kiel_cluster, kiel_zookeeper, logbook):
     kiel_cluster.create_topic("t", 1)
     kiel_cluster.produce("t", 0)
-    consumer = kiel.GroupedConsumer(kiel_cluster.brokers, "g", kiel_zookeeper.hosts, auto_offset_reset="earliest")
+    consumer = kiel.GroupedConsumer(kiel_cluster.brokers, "g", kiel_zookeeper.hosts)
     try:
         yield connected(consumer)
         assert (yield consumer.consume("t", timeout_ms=30000)) == [0]
+        yield consumer.wait_until_ready()  # for the commit of the start position
         consumer.retry_backoff_ms = 600000
         consumer.retry_backoff_max_ms = 600000
         session = consumer.allocator.link.session

@@ -131,7 +131,7 @@ def test_attribute_of_a_subclass_is_not_the_setting(cluster, logbook):
     assert (yield drain(consumer)) == [2]
     assert consumer.out_of_range_reset == "latest"
     yield consumer.close()
-    logbook.expect('auto_offset_reset is "earliest"')
+    logbook.expect('out_of_range_reset is "earliest"')
 
 
 @pytest.mark.parametrize("value", ["", "smallest", 0, False])

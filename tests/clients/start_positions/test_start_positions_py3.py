@@ -32,7 +32,9 @@ class Group:
 
     def use_zookeeper(self, zookeeper):
         self.kind = kiel.GroupedConsumer
-        self.settings = dict(zk_hosts="127.0.0.1:%d" % zookeeper.port, zk_session_timeout_ms=LONG_SESSION_MS)
+        self.settings = dict(
+            zk_hosts="127.0.0.1:%d" % zookeeper.port, zk_session_timeout_ms=LONG_SESSION_MS, auto_offset_reset="latest"
+        )
 
     def produce(self, value, *partitions):
         for partition in partitions:

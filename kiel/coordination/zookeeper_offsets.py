@@ -1,0 +1,220 @@
+"""A group's offsets in ZooKeeper, where kiel 0.9 stored them, for the partitions that have none in Kafka.
+
+A member with "earliest" resumes at these offsets. One with "latest" ignores them, and warns if that makes a difference.
+"""
+
+import collections
+import functools
+
+from tornado import gen, locks
+
+from kiel import escaping
+from kiel.cluster import kraft_migration, offset_fetch_guard
+from kiel.consuming.new_partition_offsets import ask_leaders, offsets_at
+from kiel.coordination.latest_policy import PARTITIONS_PER_REQUEST
+from kiel.coordination.partition_lists import chunks, describe
+from kiel.exc import KielError
+from kiel.groups.protocol import by_topic
+from kiel.protocol import errors
+from kiel.protocol.describe_quorum import DescribeQuorumRequest
+from kiel.protocol.list_offsets import EARLIEST, LATEST
+from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
+from kiel.protocol.share_fetch import ShareFetchRequest
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Collection, Counter, Dict, List, Mapping, Set, Tuple, Union  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.protocol.offset_fetch import OffsetFetchResponse  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+log = escaping.logger(__name__)
+
+# A broker answers a connection's requests in order, so a slow ZooKeeper would delay any others.
+LANE = "zookeeper offsets"
+
+# An attempt fails once this many brokers have failed.
+MAX_BROKERS = 2
+
+# After this many failed attempts, a partition starts at the beginning.
+MAX_ATTEMPTS = 5
+
+# The broker does not know the topic yet, or cannot reach ZooKeeper. Other errors mean that there is no offset.
+_LOOKUP_FAILURES = errors.named("NOT_COORDINATOR").code, errors.named("UNKNOWN_SERVER_ERROR").code
+
+_INHERITED = "group %s: %s had offsets only in ZooKeeper; resuming there, and committing to Kafka from now on"
+
+_UNREADABLE = (
+    "group %s: cannot check for offsets in ZooKeeper, so %s will start at the beginning. If the group has offsets "
+    "there, records are repeated"
+)
+
+_IGNORED = (
+    "group %s has offsets for %s only in ZooKeeper, but this member uses those in Kafka, so it skips %d records and "
+    "repeats %d. If the topic was recreated after the group last committed to ZooKeeper, those offsets are stale: "
+    "ignore this warning. Otherwise, to resume from them and recover skipped records, stop all members. Then run "
+    "`kiel groups copy-offsets %s --zookeeper HOSTS --allow-rewind`, or restart them as GroupedConsumers with "
+    'offset_storage="zookeeper"; see ' + kraft_migration.GUIDE
+)
+
+
+def can_store_offsets_in_zookeeper(versions):
+    # type: (Mapping[int, Tuple[int, int]]) -> bool
+    """Whether a broker with these API versions may run in ZooKeeper mode."""
+    # KRaft brokers before Kafka 4.0 and the embedded cluster advertise version 0, but have no ZooKeeper.
+    is_kraft = DescribeQuorumRequest.key in versions or ShareFetchRequest.key in versions
+    return not is_kraft and 0 in versions.get(OffsetFetchRequest.key, ())
+
+
+class ZookeeperOffsets(object):
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self._cluster = group.client.cluster
+        self._failures = collections.Counter()  # type: Counter[TP]  # failed attempts of inherit()
+        self._pending = {}  # type: Dict[TP, int]  # ignored ones' start positions; a task runs while there are any
+        self._settled = set()  # type: Set[TP]  # their znodes no longer matter
+        self._lock = locks.Lock()  # each request closes the connection
+
+    def note_commit(self, tp):
+        # type: (TP) -> None
+        """The partition has an offset in Kafka. If the topic's deletion removes it, any znode is older still."""
+        self._settled.add(tp)
+
+    def retain(self, topics):
+        # type: (Collection[str]) -> None
+        """Discard the state of all other topics."""
+        self._settled = {tp for tp in self._settled if tp[0] in topics}
+
+    def _may_exist(self):
+        # type: () -> bool
+        if self._group.offsets.are_in_zookeeper:
+            return False
+        connection = self._cluster.metadata_source
+        if getattr(self._group.client, "offset_storage", None) == "kafka":
+            return can_store_offsets_in_zookeeper(connection.versions)
+        # A ManagedConsumer often runs on a hosted service, which may answer version 0 with the member's own commit.
+        return kraft_migration.is_zookeeper_mode(connection)
+
+    # -- "earliest"
+
+    @gen.coroutine
+    def inherit(self, tps):
+        # type: (List[TP]) -> Any
+        """Return {tp: its offset in ZooKeeper, else EARLIEST; or a KielError}. The caller retries the omitted ones."""
+        unknown = [tp for tp in tps if tp not in self._settled] if tps and self._may_exist() else []
+        found = dict.fromkeys(set(tps).difference(unknown), EARLIEST)  # type: Dict[TP, Union[int, KielError]]
+        if not unknown:
+            raise gen.Return(found)
+        stored = yield self._fetch(unknown)
+        if stored is None:
+            found.update(dict.fromkeys(self._exhausted(unknown), EARLIEST))
+            raise gen.Return(found)
+        stored = yield self._without_recreated_topics(stored)
+        for tp in unknown:
+            self._failures.pop(tp, None)
+            found[tp] = stored.get(tp, EARLIEST)
+        self._settled.update(tp for tp in unknown if tp not in stored)
+        inherited = [tp for tp in unknown if tp in stored and not isinstance(stored[tp], KielError)]
+        if inherited:
+            log.warning(_INHERITED, self._group.name, describe(inherited))
+        raise gen.Return(found)
+
+    def _exhausted(self, tps):
+        # type: (List[TP]) -> List[TP]
+        """Count a failed attempt, and return the partitions that get no other."""
+        if self._group.client.closing:
+            return []
+        self._failures.update(tps)
+        exhausted = [tp for tp in tps if self._failures[tp] >= MAX_ATTEMPTS]
+        for tp in exhausted:
+            del self._failures[tp]
+        if exhausted:
+            log.warning(_UNREADABLE, self._group.name, describe(exhausted))
+        return exhausted
+
+    # -- "latest"
+
+    def warn_if_ignored(self, tp, start):
+        # type: (TP, int) -> None
+        """Compare a partition's start position with its offset in ZooKeeper, in the background."""
+        if tp in self._settled or not self._may_exist():
+            return
+        is_running = bool(self._pending)
+        self._pending[tp] = start
+        if not is_running:
+            self._group.tasks.spawn(self._compare())
+
+    @gen.coroutine
+    def _compare(self):
+        # type: () -> Any
+        yield gen.moment  # for the other partitions of the same lookup
+        gaps = {}  # type: Dict[TP, int]
+        ahead = {}  # type: Dict[TP, int]  # the offsets in ZooKeeper that follow the start position
+        while self._pending:
+            for tps in chunks(list(self._pending), PARTITIONS_PER_REQUEST):
+                stored = (yield self._fetch(tps)) or {}
+                self._settled.update(stored)
+                for tp in tps:
+                    start = self._pending.pop(tp)
+                    if stored.get(tp, start) != start:
+                        gaps[tp] = start - stored[tp]
+                    if stored.get(tp, start) > start:
+                        ahead[tp] = stored[tp]
+        valid = yield self._without_recreated_topics(ahead)
+        recreated = {tp[0] for tp in ahead if tp not in valid}
+        gaps = {tp: gap for tp, gap in gaps.items() if tp[0] not in recreated}
+        if gaps:
+            skipped = sum(gap for gap in gaps.values() if gap > 0)
+            repeated = sum(-gap for gap in gaps.values() if gap < 0)
+            log.warning(_IGNORED, self._group.name, describe(gaps), skipped, repeated, self._group.name)
+
+    # -- requests
+
+    @gen.coroutine
+    def _without_recreated_topics(self, stored):
+        # type: (Dict[TP, int]) -> Any
+        """Omit the topics with an offset beyond the end of its log. Deleting a topic leaves its znodes behind.
+
+        If a partition's end offset is unavailable, the KielError replaces its offset.
+        """
+        ends = yield offsets_at(functools.partial(ask_leaders, self._group.client), stored, LATEST)
+        failed = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}
+        recreated = {tp[0] for tp, end in ends.items() if tp not in failed and end is not None and stored[tp] > end}
+        raise gen.Return({tp: failed.get(tp, offset) for tp, offset in stored.items() if tp[0] not in recreated})
+
+    @gen.coroutine
+    def _fetch(self, tps):
+        # type: (List[TP]) -> Any
+        """Return {tp: offset in ZooKeeper}, or None after a failure. Any broker can read them."""
+        topics = [OffsetFetchRequestTopic(name=name, partition_indexes=each) for name, each in by_topic(tps).items()]
+        request = OffsetFetchRequest(group_id=self._group.name, topics=topics)
+        request.in_zookeeper = True
+        with (yield self._lock.acquire()):
+            for broker_id in self._cluster.by_readiness()[:MAX_BROKERS]:
+                try:
+                    # The client's send() would show a failure to response handlers and health checks.
+                    connection = yield self._cluster.connection(broker_id, LANE)
+                    response = yield offset_fetch_guard.send(self._cluster, connection, request)
+                    offsets = _offsets(response)
+                except KielError as error:
+                    log.info("group %s: cannot check for offsets in ZooKeeper: %s", self._group.name, error)
+                else:
+                    raise gen.Return(offsets)
+                finally:
+                    self._cluster.disconnect(broker_id, LANE)
+
+
+def _offsets(response):
+    # type: (OffsetFetchResponse) -> Dict[TP, int]
+    """ZooKeeper stores no commit metadata. A server that returns some has answered with an ordinary commit."""
+    for topic in response.topics:
+        for each in topic.partitions:
+            if each.error_code in _LOOKUP_FAILURES:
+                raise errors.exception(each.error_code, about="%s[%d]" % (topic.name, each.partition_index))
+    return {
+        (topic.name, each.partition_index): each.committed_offset
+        for topic in response.topics
+        for each in topic.partitions
+        if each.committed_offset >= 0 and not each.error_code and not each.metadata
+    }
