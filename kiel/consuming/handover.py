@@ -67,7 +67,7 @@ def is_gather_completing(caller):
 
 def is_tornado_discarding(caller):
     # type: (FrameType) -> bool
-    """Whether the caller of ``result()`` is a ``gen.with_timeout`` that has timed out, or a ``gen.multi`` that fails."""
+    """Whether the caller of ``result()`` is a ``gen.with_timeout`` that has timed out, or a failing ``gen.multi``."""
     function = caller.f_code.co_name
     if function not in ("error_callback", "callback") or caller.f_globals.get("__name__") != "tornado.gen":
         return False

@@ -1,0 +1,314 @@
+"""A batch that no code has read from its Future is delivered again, and never committed.
+
+kiel recognizes the callbacks of ``gen.with_timeout`` and ``gen.multi`` by their frames. These tests fail on a Tornado
+where that stops working.
+"""
+
+import datetime
+
+import pytest
+from tornado import gen, ioloop
+from tornado.concurrent import Future
+
+import kiel
+from kiel import clock
+from kiel.testing import EmbeddedCluster
+from tests.support.clients import connected, member_of
+from tests.support.loop import on_loop
+from tests.support.waiting import until
+
+NOW = datetime.timedelta(0)
+LONG_MS = 20000
+
+
+@pytest.fixture
+def cluster():
+    with EmbeddedCluster() as cluster:
+        cluster.create_topic("t")
+        cluster.produce_many("t", [0, 1, 2])
+        yield cluster
+
+
+def completion(call):
+    """Return a Future that waits for `call` without reading it."""
+    done = Future()
+    call.add_done_callback(lambda _: done.set_result(None))
+    return done
+
+
+@gen.coroutine
+def failing():
+    yield gen.moment
+    raise IOError("down")
+
+
+@gen.coroutine
+def time_out(call):
+    with pytest.raises(gen.TimeoutError):
+        yield gen.with_timeout(NOW, call)
+
+
+@gen.coroutine
+def fail_later_in_list(call):
+    with pytest.raises(IOError):
+        yield [call, failing()]
+
+
+@gen.coroutine
+def fail_earlier_in_list(call):
+    with pytest.raises(IOError):
+        yield [failing(), call]
+
+
+@gen.coroutine
+def lose_race(call):
+    assert (yield gen.WaitIterator(call, gen.sleep(0)).next()) is None
+
+
+@gen.coroutine
+def abandoned(consumer, topic="t"):
+    """Return [a completed call with the first records]. A coroutine's caller could read a bare Future."""
+    call = consumer.consume_records(topic, timeout_ms=LONG_MS)
+    yield completion(call)
+    raise gen.Return([call])
+
+
+@gen.coroutine
+def next_values(consumer, topic="t", **options):
+    records = yield consumer.consume_records(topic, timeout_ms=LONG_MS, **options)
+    raise gen.Return([each.value for each in records])
+
+
+def committed(cluster):
+    return cluster._store.state.groups["g"].offsets.get(("t", 0), (0,))[0]
+
+
+@pytest.mark.parametrize("abandon", [time_out, fail_later_in_list, fail_earlier_in_list, lose_race])
+@on_loop()
+def test_next_call_delivers_abandoned_batch(cluster, abandon):
+    consumer = yield member_of(cluster)
+    call = consumer.consume("t", timeout_ms=LONG_MS)
+    yield abandon(call)
+    yield until(call.done)
+    yield gen.sleep(0.1)
+    assert (yield consumer.consume("t", timeout_ms=0)) == [0, 1, 2]
+    assert call.result() == []
+    assert (yield consumer.consume("t")) == []
+    yield consumer.close()
+    assert committed(cluster) == 3
+
+
+@gen.coroutine
+def read_in_time(call):
+    raise gen.Return((yield gen.with_timeout(datetime.timedelta(seconds=20), call)))
+
+
+@gen.coroutine
+def read_from_dict(call):
+    raise gen.Return((yield {"batch": call, "other": gen.sleep(0.1)})["batch"])
+
+
+@gen.coroutine
+def read_after_timeout(call):
+    yield time_out(call)
+    yield gen.sleep(5)
+    raise gen.Return((yield call))
+
+
+def read_in_callback(call):
+    batch = Future()
+
+    def error_callback(_):  # named like Tornado's
+        batch.set_result(call.result())
+
+    call.add_done_callback(error_callback)
+    return batch
+
+
+@pytest.mark.parametrize("read", [read_in_time, read_from_dict, read_after_timeout, read_in_callback])
+@on_loop()
+def test_batch_that_was_read_is_acknowledged(cluster, read):
+    consumer = yield member_of(cluster)
+    assert (yield read(consumer.consume("t", timeout_ms=LONG_MS))) == [0, 1, 2]
+    yield consumer.close(acknowledge=True)
+    assert committed(cluster) == 3
+
+
+@on_loop()
+def test_unread_batch_is_not_committed(cluster):
+    consumer = yield member_of(cluster)
+    assert (yield next_values(consumer, max_records=1)) == [0]
+    yield abandoned(consumer)
+    consumer.acknowledge()
+    consumer.acknowledge("t")
+    yield consumer.commit_offsets()
+    consumer.give_back("t", handled=1)
+    yield abandoned(consumer)
+    yield consumer.close(acknowledge=True)
+    assert committed(cluster) == 1
+
+
+@on_loop()
+def test_acknowledge_leaves_unread_batch_in_its_future(cluster):
+    consumer = yield member_of(cluster)
+    (call,) = yield abandoned(consumer)
+    consumer.acknowledge("t")
+    assert len(call.result()) == 3
+    yield consumer.close(acknowledge=True)
+    assert committed(cluster) == 3
+
+
+@pytest.mark.parametrize("first, second", [(None, None), (None, "t"), ("t", None)])
+@on_loop()
+def test_call_without_topic_can_be_abandoned(cluster, first, second):
+    consumer = yield member_of(cluster)
+    yield abandoned(consumer, first)
+    yield abandoned(consumer, first)
+    assert (yield next_values(consumer, second)) == [0, 1, 2]
+    cluster.produce("t", 3)
+    assert (yield next_values(consumer, second)) == [3]
+    yield consumer.close()
+    assert committed(cluster) == 3
+
+
+@on_loop()
+def test_slow_deserializer_does_not_starve_short_timeouts(cluster):
+    calls = []
+
+    @gen.coroutine
+    def deserialize(data):
+        calls.append(data)
+        yield gen.sleep(0.01)
+        raise gen.Return(int(data))
+
+    consumer = yield member_of(cluster, deserializer=deserialize)
+    yield abandoned(consumer)
+    records = yield gen.with_timeout(datetime.timedelta(seconds=0.005), consumer.consume_records("t"))
+    assert len(records) == len(calls) == 3
+    yield consumer.close()
+
+
+@pytest.mark.parametrize("waits_first", [False, True])
+@on_loop()
+def test_reading_each_result_after_the_next_call_repeats_nothing(cluster, waits_first):
+    consumer = yield member_of(cluster)
+    received = []
+    call = consumer.consume("t", max_records=1, timeout_ms=LONG_MS)
+    for _ in range(10):
+        yield completion(call)
+        earlier, call = call, consumer.consume("t", max_records=1)
+        if waits_first:
+            yield completion(call)
+        received += earlier.result()
+    assert received + (yield call) == [0, 1, 2]
+    yield consumer.close()
+
+
+@on_loop()
+def test_next_call_keeps_its_own_arguments(cluster):
+    consumer = yield member_of(cluster)
+    (call,) = yield abandoned(consumer)
+    assert (yield next_values(consumer, max_records=1)) == [0]
+    assert call.result() == []
+    yield abandoned(consumer)
+    assert (yield consumer.consume("t", max_records=2, timeout_ms=LONG_MS)) == [1, 2]
+    yield consumer.close()
+
+
+@pytest.mark.parametrize(
+    "change, expected",
+    [
+        (lambda consumer: consumer.seek("t", 0, 2), [2]),
+        (lambda consumer: consumer.seek_to_end("t"), []),
+        (lambda consumer: consumer.pause("t"), []),
+        (lambda consumer: setattr(consumer, "deserializer", bytes), [b"0", b"1", b"2"]),
+    ],
+    ids=["seek", "pending seek", "pause", "deserializer"],
+)
+@on_loop()
+def test_later_change_applies_to_unread_batch(cluster, change, expected):
+    consumer = yield member_of(cluster)
+    yield abandoned(consumer)
+    change(consumer)
+    records = yield consumer.consume_records("t", timeout_ms=3000)
+    assert [each.value for each in records] == expected
+    yield consumer.close()
+
+
+@pytest.mark.parametrize("end", [2, 3])
+@on_loop()
+def test_stop_at_waits_for_unread_batch(cluster, end):
+    consumer = yield member_of(cluster)
+    yield abandoned(consumer)
+    finished = consumer.stop_at("t", {0: end})
+    consumer.acknowledge("t")
+    yield gen.sleep(2)
+    assert not finished.done()
+    assert (yield next_values(consumer)) == list(range(end))
+    consumer.acknowledge("t")
+    yield finished
+    yield consumer.close()
+
+
+@on_loop()
+def test_rebalance_does_not_wait_for_unread_batch(cluster):
+    consumer = yield member_of(cluster)
+    (call,) = yield abandoned(consumer)
+    other = yield member_of(cluster)
+    began = clock.now()
+    yield other.wait_until_ready()
+    assert clock.now() - began < 10
+    polls = [each.consume("t", timeout_ms=3000) for each in (consumer, other)]
+    assert sum((yield polls), []) == [0, 1, 2]
+    assert call.result() == []
+    yield [consumer.close(), other.close()]
+    assert committed(cluster) == 0
+
+
+@on_loop()
+def test_shutdown_does_not_wait_for_unread_batch(cluster):
+    consumer = yield member_of(cluster)
+    (call,) = yield abandoned(consumer)
+    began = clock.now()
+    yield kiel.shut_down(consumer)
+    assert clock.now() - began < 2
+    assert call.result() == [] and committed(cluster) == 0
+
+
+@pytest.mark.parametrize("outcome", ["commit", "abort"])
+@on_loop()
+def test_transaction_excludes_unread_batch(cluster, outcome):
+    consumer = yield member_of(cluster, autocommit=False)
+    producer = yield connected(kiel.Producer(cluster.brokers, transactional_id="id"))
+    transaction = producer.transaction(consumer)
+    yield transaction.begin()
+    assert (yield next_values(consumer, max_records=1)) == [0]
+    yield abandoned(consumer)
+    yield getattr(transaction, outcome)()
+    done = int(outcome == "commit")
+    assert committed(cluster) == done
+    assert (yield next_values(consumer)) == [0, 1, 2][done:]
+    transaction = producer.transaction(consumer)
+    yield transaction.begin()
+    yield transaction.commit()
+    assert committed(cluster) == 3
+    yield [producer.close(), consumer.close()]
+
+
+@pytest.mark.real_time
+def test_run_sync_and_overrides_read_their_results():
+    class Doubling(kiel.SingleConsumer):
+        @gen.coroutine
+        def consume(self, topic, **options):
+            values = yield super(Doubling, self).consume(topic, **options)
+            raise gen.Return([2 * each for each in values])
+
+    loop = ioloop.IOLoop()
+    options = dict(start=Doubling.BEGINNING, max_records=1, timeout_ms=LONG_MS)
+    with EmbeddedCluster() as cluster:
+        cluster.produce_many("t", [1, 2, 3])
+        consumer = loop.run_sync(lambda: connected(Doubling(cluster.brokers)))
+        assert loop.run_sync(lambda: consumer.consume_records("t", **options))[0].value == 1
+        assert [loop.run_sync(lambda: consumer.consume("t", **options)) for _ in range(2)] == [[4], [6]]
+        loop.run_sync(consumer.close)
+    loop.close()
