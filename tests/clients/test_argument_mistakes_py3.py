@@ -123,7 +123,8 @@ def test_str_deserializer_decodes_utf8(kiel_cluster, logbook):
     kiel_cluster.produce("t", "h\xe9llo", key="\xe4", serializer=str, partition=0)
 
     async def first():
-        async with kiel.SingleConsumer(kiel_cluster.brokers, deserializer=str, key_deserializer=str) as consumer:
+        options = dict(deserializer=str, key_deserializer=str, on_error="skip")
+        async with kiel.SingleConsumer(kiel_cluster.brokers, **options) as consumer:
             async for record in consumer.records("t", start=consumer.BEGINNING):
                 return record.key, record.value
 

@@ -170,9 +170,9 @@ BAD = [1, b"{", 2]
 
 
 @on_loop()
-def test_skip_is_the_default(cluster, writer, logbook):
+def test_skip(cluster, writer, logbook):
     writer.write("events", BAD)
-    consumer = yield consumer_of(cluster)
+    consumer = yield consumer_of(cluster, on_error="skip")
     assert (yield gathered(consumer, "events", 2)) == [1, 2]
     assert consumer.skipped == {"events": 1}
     assert consumer.position("events", 0) == 3
@@ -185,7 +185,7 @@ def test_skip_is_the_default(cluster, writer, logbook):
 def test_nothing_but_a_bad_value(cluster, writer, logbook):
     """It is told of once, and passed."""
     writer.write("events", [b"{"])
-    consumer = yield consumer_of(cluster)
+    consumer = yield consumer_of(cluster, on_error="skip")
     for _ in range(2):
         assert (yield consumer.consume("events", start=BEGINNING)) == []
     assert len(logbook.expect("skipped")) == 1

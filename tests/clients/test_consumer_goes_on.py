@@ -23,7 +23,7 @@ def test_a_skipped_record_takes_nothing_off_max_records(logbook):
     with ScriptedBroker() as broker:
         broker.topics = {"t": {0: 1}}
         broker.cluster.append("t", 0, batch([b"bad", b"1", b"2"]))
-        consumer = yield consumer_of(broker, deserializer=int)
+        consumer = yield consumer_of(broker, deserializer=int, on_error="skip")
         assert (yield consumer.consume("t", start=BEGINNING, max_records=1)) == [1]
         assert (yield consumer.consume("t", max_records=1)) == [2]
         yield consumer.close()
@@ -36,7 +36,7 @@ def test_a_call_that_only_skips_ends_at_max_wait_time_and_leaves_the_loop_free(l
         broker.topics = {"t": {0: 1}}
         for _ in range(40):
             broker.cluster.append("t", 0, batch([b"bad" * 100] * 100))
-        consumer = yield consumer_of(broker, deserializer=int, max_bytes=100000)
+        consumer = yield consumer_of(broker, deserializer=int, max_bytes=100000, on_error="skip")
         while consumer.skipped["t"] < 4000:
             assert (yield consumer.consume("t", start=BEGINNING)) == []
         yield consumer.close()

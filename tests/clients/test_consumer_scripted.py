@@ -364,7 +364,7 @@ def test_the_newest_record_cant_be_deserialized(logbook):
     with ScriptedBroker() as broker:
         broker.topics = {"t": {0: 1}}
         broker.cluster.append("t", 0, batch([b"a", b"bad"]))
-        consumer = yield impatient(broker, deserializer=strict)
+        consumer = yield impatient(broker, deserializer=strict, on_error="skip")
         assert (yield consume(consumer, 1)) == ["a"]
         assert (yield consumer.consume("t")) == []
         assert len(logbook.expect("t[0] at offset 1")) == 1

@@ -57,9 +57,10 @@ async def process(consumer, handle):
     ],
 )
 @pytest.mark.parametrize("error, kind", FAILURES, ids=[type(error).__name__ for error, _ in FAILURES])
+@pytest.mark.parametrize("on_error", ["hold", "skip"])
 @async_test
 async def test_deserializer_error_skips_the_record_only_if_its_data_is_invalid(
-    kiel_cluster, logbook, create, consume, error, kind
+    kiel_cluster, logbook, create, consume, error, kind, on_error
 ):
     attempts = []
     handled = []
@@ -80,15 +81,16 @@ async def test_deserializer_error_skips_the_record_only_if_its_data_is_invalid(
 
     assert classify(error) == kind
     kiel_cluster.create_topic("orders")
-    expected = [0, 1, 3] if kind == BAD_RECORD else [0, 1, 2, 3]
-    async with await create(kiel_cluster, deserializer, retry_backoff_ms=10) as consumer:
+    is_skipped = kind == BAD_RECORD and (on_error == "skip" or consume is process)
+    expected = [0, 1, 3] if is_skipped else [0, 1, 2, 3]
+    async with await create(kiel_cluster, deserializer, retry_backoff_ms=10, on_error=on_error) as consumer:
         for number in range(4):
             kiel_cluster.produce("orders", number)
         running = asyncio.ensure_future(run())
         await until(lambda: set(handled) >= set(expected) or running.done())
     await asyncio.gather(running, return_exceptions=True)
     assert sorted(set(handled)) == expected
-    assert len(attempts) == (1 if kind == BAD_RECORD else 2)
+    assert len(attempts) == (1 if is_skipped else 2)
     # The preceding records are delivered before an unusable schema is reported.
     assert {tuple(each[:2]) for each in raised} == ({(0, 1)} if kind == UNUSABLE_SCHEMA else set())
     logbook.allow("orders[0]")
