@@ -5,6 +5,7 @@ import collections
 from tornado import gen
 
 from kiel import clock, escaping, futures
+from kiel.consuming.deserializer_holds import held_counts
 from kiel.metrics.latency_histograms import HANDLER
 
 if False:  # Python 2.7 has no typing module.
@@ -54,6 +55,7 @@ class ProcessOwner(object):
         status = {"running": 0, "events": {}}  # type: Dict[str, Any]
         if self._processing is not None:
             status = self._processing.metrics(metrics)
+            metrics["held"] = held_counts(status.pop("held"), metrics["held"])
         events = _total(self._earlier_events, status["events"])
         if events:
             metrics["processing"] = dict(status, events=events, handlers=self._durations.snapshot(HANDLER))

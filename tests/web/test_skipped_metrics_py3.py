@@ -1,4 +1,4 @@
-"""Skipped records and expired offsets show in metrics(), in both exporters and in the manual's alert rules."""
+"""Skipped records, holds and expired offsets show in metrics(), in both exporters and in the manual's alert rules."""
 
 import asyncio
 import json
@@ -16,6 +16,9 @@ from kiel.web import instrument
 from tests.docs import blocks
 from tests.support import needs
 from tests.support.metric_scrapes import scrape
+from tests.support.schema_consumers import member
+from tests.support.schemas import share_member
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.embedded
 
@@ -31,7 +34,8 @@ async def read_one(consumer, topic):
 
 async def assert_exported(consumer, reader, name, expected):
     assert consumer.metrics()[name] == expected
-    series = (await scrape(clients=[consumer]))["kiel_consumer_%s_total" % name]
+    exported_name = "kiel_consumer_held" if name == "held" else "kiel_consumer_%s_total" % name
+    series = (await scrape(clients=[consumer]))[exported_name]
     assert {dict(labels)["messaging_destination_name"]: count for labels, count in series.items()} == expected
     (scope,) = reader.get_metrics_data().resource_metrics[0].scope_metrics
     (points,) = [each.data.data_points for each in scope.metrics if each.name == "kiel.consumer." + name]
@@ -53,6 +57,44 @@ def test_skipped_records_are_exported_by_topic(kiel_cluster, logbook, on_error):
 
     asyncio.run(scenario())
     logbook.allow("the record is skipped")
+
+
+@pytest.mark.parametrize("is_share_group", [False, True])
+@pytest.mark.parametrize("error, is_process", [(ValueError(), False), (ConnectionError(), True)])
+def test_held_partitions_are_exported_until_hold_ends(kiel_cluster, logbook, is_share_group, error, is_process):
+    kiel_cluster.create_topic("orders", 3)
+    for partition in 0, 1:
+        kiel_cluster.produce("orders", 1, partition=partition)
+    errors = [error]
+    handled = []
+
+    def deserializer(data):
+        if errors:
+            raise errors[0]
+        return data
+
+    async def consume(consumer):
+        while len(handled) < 2:
+            handled.extend(await consumer.consume("orders"))
+
+    async def scenario():
+        reader = InMemoryMetricReader()
+        if is_share_group:
+            consumer = await share_member(kiel_cluster, deserializer)
+        else:
+            consumer = member(kiel_cluster, deserializer)
+        async with consumer:
+            instrument(consumer, meter_provider=MeterProvider([reader], shutdown_on_exit=False))
+            running = consumer.process(handled.append) if is_process else asyncio.ensure_future(consume(consumer))
+            await until(lambda: consumer.metrics()["held"] == {"orders": 2})
+            await assert_exported(consumer, reader, "held", {"orders": 2})
+            errors.clear()
+            await until(lambda: len(handled) == 2)
+            await assert_exported(consumer, reader, "held", {"orders": 0})
+        await running
+
+    asyncio.run(scenario())
+    logbook.expect("at offset 0")
 
 
 def test_expired_offsets_are_exported_by_topic_and_are_not_skipped_records(kiel_cluster, logbook):
