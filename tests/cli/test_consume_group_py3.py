@@ -90,7 +90,6 @@ def test_command_reads_a_partition_whose_committed_offset_is_beyond_the_end(kiel
 
     asyncio.run(commit())
     assert kiel_cli(kiel_cluster, *"consume orders --group billing -e".split())[:2] == (0, "1\n")
-    logbook.expect("not stored until its first commit")
     logbook.expect("offset 100 is out of range")
 
 
@@ -108,7 +107,6 @@ def test_config_file_sets_the_out_of_range_reset(kiel_cluster, kiel_cli, logbook
 
     asyncio.run(commit())
     assert kiel_cli(kiel_cluster, *"consume orders --group billing -e".split())[:2] == (0, "2\n")
-    logbook.expect("not stored until its first commit")
     assert len(logbook.expect("resetting to the nearest offset")) == 2
 
 

@@ -163,8 +163,8 @@ def test_stalled_pipe_does_not_block_shutdown(cluster, tmpdir):
     assert process.stderr.read() == b""
     process.stdout.close()
     process.stderr.close()
-    # The first chunk was only partly written, so no offset is committed.
-    assert committed(cluster, "slow", "much") == {}
+    # The first chunk was only partly written, so no offset has advanced.
+    assert not any(committed(cluster, "slow", "much").values())
 
 
 # -- errors
@@ -294,7 +294,7 @@ def test_range_that_ends_in_the_past_starts_at_the_beginning(cluster, kiel_cli, 
     [
         ("consume orders --from end -e", "pass --from beginning"),
         ("consume orders --until 2", "pass --from beginning"),
-        ("consume orders --group new -e", "group new starts at its committed offsets"),
+        ("consume orders --group new --from end -e", "group new starts at its committed offsets"),
         ("copy orders other --from 2 --until 1", ""),
         ("replay orders --from end", ""),
     ],

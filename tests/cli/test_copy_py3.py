@@ -174,7 +174,9 @@ def test_restore_reproduces_dump(kafka, kiel_cli):
         kafka.create_topic(topic, 3, config={"retention.ms": -1})
     binary = {"message": "\u2028é\r".encode(), "key": b"\x80", "headers": [("é", b"\xfe"), ("", b"")]}
     commands.produce_raw_records(kafka, "cli-dumped", (RECORDS + [binary]) * 120)
-    result = kiel_cli(kafka, "produce", "cli-restored", "--restore", data=dump(kiel_cli, kafka, "cli-dumped"))
+    result = kiel_cli(
+        kafka, "produce", "cli-restored", "--restore", "--write-expired", data=dump(kiel_cli, kafka, "cli-dumped")
+    )
     assert result == (0, "600 records sent to cli-restored (restored from JSON)\n", "")
     assert topic_contents(kiel_cli, kafka, "cli-restored") == topic_contents(kiel_cli, kafka, "cli-dumped")
 
@@ -183,10 +185,10 @@ def test_restore_reproduces_dump(kafka, kiel_cli):
 def test_restore_to_fewer_partitions_requires_flag(cluster, kiel_cli):
     cluster.create_topic("small")
     data = dump(kiel_cli, cluster, "source")
-    status, out, err = kiel_cli(cluster, "produce", "small", "--restore", data=data)
+    status, out, err = kiel_cli(cluster, "produce", "small", "--restore", "--write-expired", data=data)
     assert status == 1 and out.startswith("0 records") and "no partition 2" in err and "--any-partition" in err
     for flag in ("--any-partition", "-p0"):
-        assert kiel_cli(cluster, "produce", "small", "--restore", flag, data=data)[0] == 0
+        assert kiel_cli(cluster, "produce", "small", "--restore", "--write-expired", flag, data=data)[0] == 0
     assert len(topic_contents(kiel_cli, cluster, "small")) == 8
 
 

@@ -80,7 +80,7 @@ def test_copy_and_restore_refuse_records_that_the_target_would_delete(cluster, k
         status, _, err = kiel_cli(cluster, *command)
         assert status == 1 and "older than the retention of target topic %s" % topic in err
         assert raw_values(kiel_cli, cluster, topic) == []
-        assert kiel_cli(cluster, *command, "--allow-expired")[0] == 0
+        assert kiel_cli(cluster, *command, "--write-expired")[0] == 0
         assert raw_values(kiel_cli, cluster, topic) == ["0", "1", "2"]
 
 

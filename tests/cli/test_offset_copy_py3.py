@@ -137,7 +137,7 @@ def test_omitted_and_out_of_range_offsets_are_named(shell, monkeypatch):
         "topics that no longer exist, or that ACLs hide: deleted",
         "partitions that no longer exist: orders:3",
         "no offset in ZooKeeper for orders:1; keeping those in Kafka",
-        'no offset in ZooKeeper for orders:2; give the members auto_offset_reset="earliest"',
+        'no offset in ZooKeeper for orders:2; members with auto_offset_reset="latest" can skip',
         "out of range in topic orders, partition 0",
     ):
         assert text in err

@@ -123,7 +123,7 @@ def test_config_file_names_the_registry_and_its_credentials(run, kiel_cluster, i
 
 @pytest.mark.parametrize("options", ["", " --filter id"])
 @pytest.mark.parametrize("decodable", [0, 2])
-def test_group_stops_at_a_plain_record_if_only_the_config_file_names_the_registry(
+def test_group_stops_at_a_plain_record_and_does_not_commit_it(
     run, kiel_cluster, kiel_registry, ini, decodable, options
 ):
     encoded = framed(kiel_registry.register("orders-value", ORDER), b"\x0e")
@@ -138,8 +138,8 @@ def test_group_stops_at_a_plain_record_if_only_the_config_file_names_the_registr
 
     kiel_cluster.produce("orders", b"plain", serializer=bytes)
     status, out, err = run(line + " --schema-registry " + kiel_registry.url)
-    assert (status, json.loads(out)) == (1, {"id": 7}) and "the record is skipped" in err
-    assert run(line)[:2] == (0, "")
+    assert (status, json.loads(out)) == (1, {"id": 7}) and "stopped without committing this record" in err
+    assert run(line + " --no-schema-registry") == (0, "plain\n", "")
 
 
 @pytest.mark.parametrize(

@@ -79,21 +79,19 @@ def test_reset_with_zookeeper_succeeds_with_a_warning(shell, kiel_cluster, kiel_
     assert len(logbook.expect("Running workers overwrite any change")) == 1
 
 
-@pytest.mark.parametrize("metadata, is_reported", [(None, True), ("mine", False)])
-def test_consume_warns_of_the_workers_of_another_topic(shell, kiel_cluster, metadata, is_reported):
+@pytest.mark.parametrize("metadata, is_refused", [(None, True), ("mine", False)])
+def test_consume_refuses_the_group_of_another_topics_workers(shell, kiel_cluster, metadata, is_refused):
     run_worker(kiel_cluster.brokers, 2, metadata=metadata)
     status, _, err = shell("consume other -e --group billing")
-    assert status == 0
-    assert ("workers with partitions=" in err) == is_reported
+    assert (status, "workers with partitions=" in err) == (int(is_refused), is_refused)
 
 
-@pytest.mark.parametrize("flag", ["", "--workers-stopped"])
-def test_consume_resumes_where_workers_have_stopped(shell, kiel_cluster, flag):
+def test_consume_resumes_where_workers_have_stopped(shell, kiel_cluster):
     run_worker(kiel_cluster.brokers, 2)
     produce_raw_records(kiel_cluster, "orders", [{"message": b"3"}])
-    status, out, err = shell(f"consume orders -e --group billing {flag}")
-    assert (status, out) == (0, "3\n")
-    assert ("If any still run" in err) == (not flag)
+    status, out, err = shell("consume orders -e --group billing")
+    assert (status, out) == (1, "") and "pass --workers-stopped" in err
+    assert shell("consume orders -e --group billing --workers-stopped") == (0, "3\n", "")
 
 
 @pytest.mark.slow

@@ -114,7 +114,7 @@ def test_commands_refuse_a_group_until_its_members_have_left(orders, kiel_zookee
 @pytest.mark.parametrize(
     "fault", ["refused", "malformed hosts", "malformed auth", pytest.param("silent", marks=pytest.mark.slow)]
 )
-def test_consume_warns_and_joins_if_zookeeper_cannot_be_read(
+def test_consume_warns_and_joins_a_new_group_if_zookeeper_cannot_be_read(
     orders, kiel_cli, ini, monkeypatch, refusing_address, fault
 ):
     with socket.create_server(("127.0.0.1", 0)) as silent:
@@ -125,7 +125,7 @@ def test_consume_warns_and_joins_if_zookeeper_cannot_be_read(
         assert kiel_cli(orders, "consume", "orders", "-e") == (0, "1\n2\n", "")
         status, out, err = kiel_cli(orders, *"consume orders -e --group billing".split())
     assert (status, out) == (0, "2\n")
-    assert "warning: joining group billing without checking" in err and found_in(err) == []
+    assert "warning: cannot check group billing" in err and found_in(err) == []
 
 
 def test_consume_refuses_an_active_group_although_servers_are_down(orders, kiel_zookeeper, kiel_cli, refusing_address):

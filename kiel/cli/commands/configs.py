@@ -43,7 +43,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
     for each in (appended, subtracted):
         each.add_argument("settings", metavar="CONFIG=ITEM,...", nargs="+", help="such as cleanup.policy=compact")
     reset.add_argument("settings", metavar="CONFIG", nargs="+", help="such as retention.ms")
-    for each in (changed, reset, appended):
+    for each in (changed, reset, appended, subtracted):
         command_runner.add_yes(each)
 
 

@@ -93,7 +93,7 @@ class CopyTopicCommand:
         self._target = args.target
         self._source_settings = source_settings
         self._target_settings = target_settings
-        self._allows_expired = args.allow_expired
+        self._writes_expired = args.write_expired
         self._retention_ms = math.inf
         self._risk = target_topic.RejectionRisk({})
         self._partitions = args.partition or ()
@@ -194,7 +194,7 @@ class CopyTopicCommand:
         configs = await target_topic.read_configs(self._target_settings, self._target)
         self._risk = target_topic.RejectionRisk(configs)
         retention_ms = target_topic.retention_ms(configs)
-        if self._allows_expired or retention_ms == math.inf:
+        if self._writes_expired or retention_ms == math.inf:
             return
         # Kafka deletes whole segments, so a source with the same retention also has some expired records.
         source_configs = await target_topic.read_configs(self._source_settings, self._source)

@@ -21,7 +21,7 @@ HEADER_OVERHEAD = 10
 
 def add_to(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--allow-expired",
+        "--write-expired",
         action="store_true",
         help="copy or restore records that are older than the target's retention.ms, which Kafka then deletes",
     )
@@ -55,7 +55,7 @@ def refuse_expired(topic: str, retention: float, timestamps: Iterable[Optional[i
     if oldest is not None and oldest < time.time() * 1000 - retention:
         raise UsageError(
             "a record from %s is older than the retention of target topic %s, so Kafka would delete it within "
-            "minutes; run `kiel configs set topic %s retention.ms=-1` on the target's cluster, or pass --allow-expired"
+            "minutes; run `kiel configs set topic %s retention.ms=-1` on the target's cluster, or pass --write-expired"
             % (output.time_text(oldest), topic, topic)
         )
 
