@@ -6,6 +6,7 @@ import os
 import socket
 import ssl
 import sys
+import time
 
 import hypothesis
 import pytest
@@ -158,9 +159,6 @@ def logbook(request):
     collect_garbage()
     for logger in loggers:
         logger.removeHandler(book)
-    if not request.module.__name__.endswith("test_times"):
-        # (Whichever test has the first one)
-        book.allow("is interpreted as UTC")
     if not request.module.__name__.endswith("test_argument_mistakes_py3"):
         # It is logged once per process, in whichever test first produces a timestamp of 0.
         book.allow("is stored as 1 January 1970")
@@ -294,7 +292,23 @@ def pytest_addoption(parser):
     parser.addoption("--sample-size", type=int, default=TESTS_PER_FILE, help="the number of sampled tests per file")
 
 
+@pytest.fixture
+def set_zone():
+    """A function that sets the process's time zone for one test."""
+
+    def set_zone(zone):
+        os.environ["TZ"] = zone
+        time.tzset()
+
+    yield set_zone
+    set_zone("UTC0")
+
+
 def pytest_configure(config):
+    # Many tests pass naive datetimes, which kiel refuses in any other time zone.
+    os.environ["TZ"] = "UTC0"
+    if hasattr(time, "tzset"):  # not on Windows
+        time.tzset()
     if config.getoption("one_case", False):
         config.pluginmanager.register(OneCasePerTest(sys.version_info.minor))
     if config.getoption("loadgroup", False):

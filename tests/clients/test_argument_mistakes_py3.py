@@ -231,8 +231,6 @@ def test_invalid_timestamp_is_refused(given):
 def test_lookup_times_are_checked_but_may_be_extreme(logbook):
     assert [times.milliseconds(each) for each in (0, 2**63 - 1, NOW)] == [0, 2**63 - 1, NOW]
     logbook.expect("looks like seconds")
-    times.ago(datetime.timedelta(hours=-1))
-    logbook.expect("counts back from now")
 
 
 def test_produce_many_does_not_mistake_container_for_messages(kiel_cluster, logbook):
