@@ -37,9 +37,9 @@ def test_durations_count_back_from_now(text, seconds):
     assert before <= parse("--from", text).time + datetime.timedelta(seconds=seconds) <= datetime.datetime.now(UTC)
 
 
-def test_timestamp_without_time_zone_is_local_time():
-    local_time = datetime.datetime(2024, 5, 1, 12)
-    assert parse("--from", "2024-05-01T12:00").time.timestamp() == local_time.timestamp()
+def test_timestamp_without_time_zone_is_local_time(set_zone):
+    set_zone("CST-8")
+    assert parse("--from", "2024-05-01T12:00").time == datetime.datetime(2024, 5, 1, 4, tzinfo=UTC)
 
 
 @pytest.mark.parametrize("text", ["", "now", "5x", "s", "--5", "0=1,", "12:30", "2024-13-01", "9" * 17 + "w", "٣m"])

@@ -1,9 +1,11 @@
 """Commands on transactional and compacted topics, where not every offset holds a record."""
 
 import json
+import logging
 
 import pytest
 
+from kiel.consuming import open_transactions
 from tests.support.commands import produce_raw_records
 from tests.support.waiting import block_until
 
@@ -11,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 confluent_kafka = pytest.importorskip("confluent_kafka")
 
-COMMITTED = "--isolation read_committed"
+UNCOMMITTED = " --isolation read_uncommitted"
 
 
 @pytest.fixture
@@ -49,16 +51,16 @@ def test_offset_bounds_and_lag_account_for_markers_and_aborted_records(kafka, ru
         begin(producer, "cli-markers", values)
         end(60)
     block_until(lambda: "CompleteAbort" in run("transactions describe cli-markers"), interval=0.2)
-    assert run("consume cli-markers -e --from -1") == ["x"]
-    assert run("consume cli-markers -e --from -2 " + COMMITTED) == ["b", "c"]
-    assert run("consume cli-markers -e --from -9 " + COMMITTED) == ["a", "b", "c"]
-    assert run("consume cli-markers --from 0 --until -1 " + COMMITTED) == ["a", "b"]
-    assert len(run("consume cli-markers -p 0 --from 0 --until 1100")) == 1098
-    assert run("consume cli-markers -e --from earliest --group cli-markers " + COMMITTED) == ["a", "b", "c"]
+    assert run("consume cli-markers -e --from -1" + UNCOMMITTED) == ["x"]
+    assert run("consume cli-markers -e --from -2") == ["b", "c"]
+    assert run("consume cli-markers -e --from -9") == ["a", "b", "c"]
+    assert run("consume cli-markers --from 0 --until -1") == ["a", "b"]
+    assert len(run("consume cli-markers -p 0 --from 0 --until 1100" + UNCOMMITTED)) == 1098
+    assert run("consume cli-markers -e --from earliest --group cli-markers") == ["a", "b", "c"]
     assert json.loads("".join(run("groups lag cli-markers --json")))["cli-markers"]["cli-markers"]["0"]["lag"] == 0
 
 
-def test_copy_reports_open_transaction_and_resumes(kafka, kiel_cli, run):
+def test_copy_waits_for_an_open_transaction(kafka, kiel_cli, run, logbook, monkeypatch):
     for topic in ("cli-open", "cli-open-copy"):
         kafka.create_topic(topic)
     producer = transactional_producer(kafka, "cli-open")
@@ -68,17 +70,19 @@ def test_copy_reports_open_transaction_and_resumes(kafka, kiel_cli, run):
     assert "cli-open" in run("transactions list --state ongoing")
     assert run("transactions describe cli-open")[-1] == "cli-open:0"
 
-    status, out, err = kiel_cli(kafka, "copy", "cli-open", "cli-open-copy", "--json")
-    assert (status, json.loads(out)) == (0, {"records": 1, "copied_up_to": {"0": 1}, "left_behind": {"0": 2}})
-    assert "up to 2 records are left behind" in err and err.endswith("--from 0=1\n")
-    _, out, err = kiel_cli(kafka, "consume", "cli-open", "--from", 0, "--until", "0s", *COMMITTED.split())
-    assert out == "before\n" and "open transaction" in err
-    assert run("consume cli-open --from 0 --until 1 " + COMMITTED) == ["before"]
-    assert run("consume cli-open --from 0 -e") == ["before", "open", "after"]
+    assert run("consume cli-open --from 0 --until 1") == ["before"]
+    assert run("consume cli-open --from -1 --count 1") == ["before"]
+    assert run("consume cli-open --from 0 -e" + UNCOMMITTED) == ["before", "open", "after"]
 
-    producer.commit_transaction(60)
-    block_until(lambda: "CompleteCommit" in run("transactions describe cli-open"), interval=0.2)
-    run("copy cli-open cli-open-copy --from 0=1")
+    def commit_once_reported(record):
+        producer.commit_transaction(60)
+        return True
+
+    monkeypatch.setattr(open_transactions, "SCAN_SECONDS", 0.5)
+    monkeypatch.setattr(logging.getLogger(open_transactions.__name__), "filters", [commit_once_reported])
+    status, out, _ = kiel_cli(kafka, "copy", "cli-open", "cli-open-copy", "--json")
+    assert (status, json.loads(out)) == (0, {"records": 3, "copied_up_to": {"0": 3}})
+    logbook.expect("An open transaction has blocked cli-open[0] at offset 1")
     assert run("consume cli-open-copy --from 0 -e") == ["before", "open", "after"]
 
 

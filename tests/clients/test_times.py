@@ -1,32 +1,15 @@
 import datetime
-import os
 import time
 
 import pytest
 
 import kiel
-from kiel.clients.times import ago, milliseconds
+from kiel.clients.times import ago, is_mistaken_for_offset, milliseconds
 from kiel.exc import ConfigurationError
 from tests.support.clients import connected
 from tests.support.loop import on_loop
 
 EPOCH = datetime.datetime(1970, 1, 1)
-
-
-@pytest.fixture
-def set_zone():
-    """Return a function that sets the process's time zone for one test."""
-    before = os.environ.get("TZ")
-
-    def set_zone(zone):
-        os.environ["TZ"] = zone
-        time.tzset()
-
-    yield set_zone
-    del os.environ["TZ"]
-    if before is not None:
-        os.environ["TZ"] = before
-    time.tzset()
 
 
 class East(datetime.tzinfo):
@@ -103,3 +86,8 @@ def test_ago():
 def test_longer_ago_than_1970():
     assert ago(datetime.timedelta(days=365000)) == 0
     assert ago(datetime.timedelta.max) == 0
+
+
+def test_large_offset_is_no_timestamp_if_a_log_has_reached_it():
+    assert is_mistaken_for_offset(1714564800, [5, 1714564799])
+    assert not is_mistaken_for_offset(1714564800, [5, 1714564800])

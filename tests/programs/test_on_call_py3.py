@@ -34,7 +34,7 @@ from tests.support.simulated_application import simulate
 pytestmark = pytest.mark.slow
 
 SECONDS = 30
-PROBLEMS = "refused", "held", "unread", "retrying", "throttled_ms", "connection_error"
+PROBLEMS = "refused", "held", "blocked", "unread", "retrying", "throttled_ms", "connection_error"
 UNANSWERED = "offset commits have had no response from the coordinator, broker 2"
 
 Case = collections.namedtuple("Case", "expected fault settings is_producer is_ready seconds")
@@ -148,6 +148,7 @@ FAULTS = {
     "event loop blocked, managed": case(
         "heartbeats of group billing are late", managed=True, handler=blocking_once(20)
     ),
+    "long transaction": case("open transaction has blocked", incidents.runs_transactions(800), seconds=75),
     "fetches throttled": case("throttling", incidents.throttles),
     "producer has no leader": case("(?i)leader", incidents.removes_leader, is_producer=True),
     "producer's leader hangs": case("response from broker 1", hangs(LEADER), is_producer=True, is_ready=None),
@@ -219,11 +220,7 @@ STATES = {
         lambda client: partition(client)["is_paused"], lambda service: service.clients[0].pause(TOPIC, [0])
     ),
     "more members than partitions": case(owns_nothing, adds_members(4)),
-    "open transaction": case(
-        lambda client: partition(client)["unstable"] > 10,
-        incidents.runs_transactions(800),
-        isolation_level="read_committed",
-    ),
+    "open transaction": case(lambda client: partition(client)["unstable"] > 10, incidents.runs_transactions(800)),
     "event loop blocked": case(has_loop_delay, incidents.blocks_event_loop),
     "producer's broker is slow": case(has_slow_requests, incidents.overloads_leader, is_producer=True),
     "producer's buffer is full": case(
@@ -248,7 +245,7 @@ HEALTHY = {
     "slow commits": case(None, delays(COORDINATOR, 2)),
     "slow commits, managed": case(None, delays(COORDINATOR, 2), managed=True),
     "blocking handler": case(None, handler=blocking_once(6)),
-    "short transactions": case(None, incidents.runs_transactions(1), isolation_level="read_committed"),
+    "short transactions": case(None, incidents.runs_transactions(1)),
     "rolling members": case(None, incidents.rolls_members()),
     "rolling members, managed": case(None, incidents.rolls_members(managed=True), managed=True),
     "rolling brokers": case(None, incidents.rolls_brokers),

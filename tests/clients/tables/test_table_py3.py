@@ -65,6 +65,32 @@ def test_load_and_catch_up_wait_behind_an_open_transaction(cluster):
     run(main())
 
 
+def test_table_behind_an_open_transaction_is_stale(cluster):
+    async def main():
+        async with kiel.Table(cluster.brokers, "events") as table:
+            async with kiel.Producer(cluster.brokers, transactional_id="id") as producer, producer.transaction():
+                await producer.produce("events", 1, key="inside")
+                await until(lambda: table.health()["stale_ms"] > 5000)
+                assert table.health()["error"] == "open transactions block partition 0 at offset 0"
+            await until(lambda: table.health()["stale_ms"] < 2000)
+            assert (table, table.health()["error"]) == ({"inside": 1}, None)
+
+    run(main())
+
+
+def test_table_finds_an_added_partition_within_seconds(cluster, logbook):
+    async def main():
+        write(cluster, tea=1)
+        async with kiel.Table(cluster.brokers, "events") as table, kiel.Admin(cluster.brokers) as admin:
+            for partition in 1, 2:
+                await admin.create_partitions({"events": partition + 1})
+                cluster.produce("events", 10 * partition, key="tea", partition=partition)
+                await until(lambda: table["tea"] == 10 * partition, 10)  # noqa: B023
+
+    run(main())
+    logbook.expect("has keys in several partitions")
+
+
 def test_catch_up_passes_trailing_transaction_marker_without_waiting(cluster):
     async def main():
         async with kiel.Table(cluster.brokers, "events", max_wait_time=200000) as table:

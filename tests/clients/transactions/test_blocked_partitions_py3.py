@@ -1,0 +1,124 @@
+"""What a consumer with default settings delivers and reports while another producer's transaction is open."""
+
+import asyncio
+import contextlib
+import datetime
+
+import pytest
+
+import kiel
+from kiel.consuming.open_transactions import REPORT_AFTER_SECONDS
+from kiel.web import check_health
+from tests.support import ranges
+from tests.support.asyncio_loop import async_test
+from tests.support.ranges import every_consumer, hours, produce_ages, single
+from tests.support.waiting import until
+
+connect = ranges.connect
+
+
+@contextlib.asynccontextmanager
+async def open_transaction(cluster, **options):
+    """Its record is in partition 0 of "parts"."""
+    async with kiel.Producer(cluster.brokers, transactional_id="id", transaction_timeout_ms=900000) as producer:
+        transaction = await producer.transaction().begin()
+        await transaction.produce("parts", "inside", partition=0, **options)
+        yield transaction
+
+
+async def poll(consumer, values, condition, seconds=10):
+    async def step():
+        values.extend(await consumer.consume("parts"))
+        return condition()
+
+    await until(step, seconds)
+
+
+@pytest.mark.parametrize("connect", ["single", "classic"], indirect=True)
+@async_test
+async def test_blocked_partition_does_not_look_caught_up(cluster, connect, logbook):
+    cluster.produce("parts", "before", partition=0)
+    values = []
+    async with open_transaction(cluster) as transaction, await connect(auto_offset_reset="earliest") as consumer:
+        cluster.produce("parts", "behind", partition=0)
+        await poll(consumer, values, lambda: values and consumer.lag("parts") == {0: 2, 1: 0})
+        assert consumer.metrics()["consumed"]["parts"][0]["lag"] == 2
+        assert check_health([consumer], stuck_ms=1000)["problems"] == []
+        assert "blocked" not in consumer.health()
+
+        await poll(consumer, values, lambda: "blocked" in consumer.health(), 2 * REPORT_AFTER_SECONDS)
+        ((partition, report),) = consumer.health()["blocked"]["parts"].items()
+        assert (partition, report["offset"], values) == (0, 1, ["before"])
+        assert report["blocked_ms"] >= 1000 * REPORT_AFTER_SECONDS
+        await poll(consumer, values, lambda: consumer.health()["blocked"]["parts"][0]["blocked_ms"] > 75000, 30)
+        assert len(logbook.expect("An open transaction has blocked parts[0] at offset 1")) == 1
+        # A restart would not help.
+        assert check_health([consumer], stuck_ms=1000)["problems"] == []
+
+        await transaction.abort()
+        await poll(consumer, values, lambda: consumer.lag("parts") == {0: 0, 1: 0})
+        assert values == ["before", "behind"]
+        assert "blocked" not in consumer.health()
+
+
+@single
+@async_test
+async def test_overlapping_short_transactions_are_not_reported(cluster, connect):
+    """The partition is always blocked, but its last stable offset advances."""
+    producers = [kiel.Producer(cluster.brokers, transactional_id=each) for each in "ab"]
+    async with producers[0], producers[1], await connect(auto_offset_reset="earliest") as consumer:
+        earlier = None
+        for producer in producers * 2:
+            transaction = await producer.transaction().begin()
+            await transaction.produce("parts", 1, partition=0)
+            if earlier is not None:
+                await earlier.abort()
+            earlier = transaction
+            assert await consumer.consume("parts", timeout_ms=20000) == []
+            assert consumer.lag("parts")[0] > 0 and "blocked" not in consumer.health()
+
+
+@single
+@async_test
+async def test_lag_of_a_paused_partition_includes_an_open_transaction(cluster, connect):
+    async with open_transaction(cluster), await connect(auto_offset_reset="earliest") as consumer:
+        await poll(consumer, [], lambda: consumer.lag("parts")[0] == 1)
+        consumer.pause("parts")
+        cluster.produce("parts", "behind", partition=0)
+        await until(lambda: consumer.lag("parts")[0] == 2)
+
+
+@async_test
+async def test_committed_lag_of_process_includes_an_open_transaction(cluster, connect):
+    def committed_lag():
+        return consumer.metrics().get("processing", {}).get("partitions", {}).get("parts", {}).get(0, {})
+
+    cluster.produce("parts", "before", partition=0)
+    async with open_transaction(cluster), await connect() as consumer:
+        cluster.produce("parts", "behind", partition=0)
+        processing = asyncio.ensure_future(consumer.process(lambda record: None))
+        await until(lambda: committed_lag().get("committed_lag") == 2, 20)
+    await processing
+
+
+@every_consumer
+@async_test
+async def test_seek_to_end_keeps_an_open_transaction(cluster, connect):
+    cluster.produce("parts", "before", partition=0)
+    values = []
+    async with open_transaction(cluster) as transaction, await connect() as consumer:
+        await consumer.seek_to_end("parts")
+        await transaction.commit()
+        await poll(consumer, values, lambda: values)
+        assert values == ["inside"]
+
+
+@single
+@async_test
+async def test_time_lookups_see_past_an_open_transaction(cluster, connect):
+    now = datetime.datetime.now(datetime.timezone.utc)
+    async with open_transaction(cluster, timestamp=now - hours(5)), await connect() as consumer:
+        produce_ages(cluster, 0, 4, 1)
+        assert (await consumer.offsets_for_times({"parts": {0: now - hours(2)}}))["parts"][0].offset == 2
+        await consumer.seek_to_time("parts", hours(2))
+        assert consumer.position("parts", 0) == 2
