@@ -74,7 +74,6 @@ def _target_settings(args: argparse.Namespace) -> Dict[str, Any]:
         args.to_cluster,
         brokers=args.to_brokers,
         command_config=args.to_command_config,
-        broker_version=args.broker_version if args.to_cluster is None else None,
         timeout_ms=args.timeout_ms if args.to_cluster is None else None,
     )
 
