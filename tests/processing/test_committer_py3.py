@@ -18,7 +18,7 @@ def commit_twice(tracker, refused=None, vanished=lambda topic: None):
         sent.append(metadata)
 
     async def main():
-        metadata = SimpleNamespace(shortest_refused=refused, default="")
+        metadata = SimpleNamespace(shortest_refused=refused, default="", with_fingerprint=lambda *arguments: None)
         offsets = SimpleNamespace(explicit=SimpleNamespace(commit=commit), metadata=metadata)
         group = SimpleNamespace(name="g", offsets=offsets, assignment=SimpleNamespace(vanished=vanished))
         group.starts = SimpleNamespace(tagged=lambda topic, metadata, limit: metadata)

@@ -140,7 +140,7 @@ def test_cancelled_commit_is_not_repeated():
         cluster = Cluster(1)
         member = await new_member(cluster, TPS[:1])
         consumer = SimpleNamespace(auto_commit_interval_ms=1)
-        metadata = SimpleNamespace(shortest_refused=None, default="")
+        metadata = SimpleNamespace(shortest_refused=None, default="", with_fingerprint=lambda *arguments: None)
         offsets = SimpleNamespace(metadata=metadata, commits=Commits(0, lambda _: 0))
         offsets.refresh = SimpleNamespace(end_transaction=lambda tps: None, note=lambda tp, offset: None)
         starts = SimpleNamespace(tagged=lambda topic, metadata, limit: metadata)

@@ -2,12 +2,14 @@
 
 import six
 
+from kiel.consuming import fingerprints
 from kiel.consuming.leader_epochs import UNKNOWN
+from kiel.coordination import commit_tags
 from kiel.coordination.offsets.commits import Committed
 from kiel.protocol import errors
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Collection, Dict, Mapping, Optional, Union  # noqa: F401
+    from typing import Dict, Mapping, Optional, Union  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
@@ -35,14 +37,32 @@ class OffsetMetadata(object):
         texts = metadata if isinstance(metadata, dict) else self._by_partition(offsets, metadata)
         return {tp: Committed(offset, epoch_before(tp, offset), texts[tp]) for tp, offset in offsets.items()}
 
-    def _by_partition(self, tps, metadata):
-        # type: (Collection[TP], str) -> Dict[TP, str]
-        """Only the default metadata carries the group's start. The application's own is stored unchanged."""
+    def _by_partition(self, offsets, metadata):
+        # type: (Mapping[TP, int], str) -> Dict[TP, str]
+        """Only the default metadata carries tags. The application's own is stored unchanged."""
         if metadata != self.default:
-            return dict.fromkeys(tps, metadata)
+            return dict.fromkeys(offsets, metadata)
         limit = (self.shortest_refused or float("inf")) - 1
-        texts = {topic: self._group.starts.tagged(topic, metadata, limit) for topic in {tp[0] for tp in tps}}
-        return {tp: texts[tp[0]] for tp in tps}
+        texts = {topic: self._group.starts.tagged(topic, metadata, limit) for topic in {tp[0] for tp in offsets}}
+        return {tp: self.with_fingerprint(tp, offsets[tp], metadata, limit) or texts[tp[0]] for tp in offsets}
+
+    def with_fingerprint(self, tp, offset, metadata, max_characters):
+        # type: (TP, int, str, float) -> Optional[str]
+        """Return kiel's own metadata with all tags, or None if the partition has no Fingerprint or they do not fit."""
+        reader = self._group.assignment.reader(tp)
+        fingerprint = None if reader is None else reader.fingerprint
+        if fingerprint is None:
+            return None
+        text = commit_tags.append(metadata, fingerprints.tag(fingerprint, offset))
+        text = self._group.starts.tagged(tp[0], text, float("inf"))
+        return text if len(text) <= max_characters else None
+
+    def inherit_fingerprint(self, tp, committed):
+        # type: (TP, Committed) -> None
+        """The partition has just been positioned at this committed offset."""
+        fingerprint = fingerprints.read(commit_tags.decoded(committed.metadata), committed.offset)
+        if fingerprint is not None:
+            self._group.assignment.assigned_reader(tp).inherit(fingerprint)
 
     def _note_refused(self, length):
         # type: (int) -> None
@@ -52,7 +72,7 @@ class OffsetMetadata(object):
         # type: (Mapping[TP, Committed]) -> Dict[TP, Committed]
         """A broker has refused the default metadata in `commits` as too large. Return it without the longest tags."""
         self._note_refused(max(len(each.metadata) for each in commits.values()))
-        texts = self._by_partition(commits, self.default)
+        texts = self._by_partition({tp: each.offset for tp, each in commits.items()}, self.default)
         return {tp: each._replace(metadata=texts[tp]) for tp, each in commits.items()}
 
     def fallback(self, committed, error):

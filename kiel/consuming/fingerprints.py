@@ -1,0 +1,45 @@
+"""Identifies a partition's log by one of its records, on brokers before Kafka 0.11.
+
+Those brokers have neither topic ids nor leader epochs. If a recreated topic or a truncated log grows back to a
+consumer's position, only its records show that it was replaced. ``log_check.py`` compares them.
+
+kiel's own commit metadata has the tag `` kiel-record=COMMITTED,OFFSET,CHECKSUM``. It applies only to the committed
+offset in its first field, because a tool may change an offset and keep the metadata.
+"""
+
+import collections
+import re
+import zlib
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Optional  # noqa: F401
+
+# The first version of Fetch that Kafka 0.10 lacks
+KAFKA_0_11_FETCH = 4
+
+_TAG = re.compile(r" kiel-record=([0-9]{1,19}),([0-9]{1,18}),([0-9a-f]{8})(?= |\Z)")
+
+# The checksum is the CRC-32 of the key and the value. It omits the timestamp, which a format conversion changes.
+Fingerprint = collections.namedtuple("Fingerprint", ("offset", "checksum"))
+
+
+def of(columns, index):
+    # type: (Any, int) -> Fingerprint
+    """Return the Fingerprint of a record in a batch's Columns."""
+    (record,) = columns.records("", 0, "create", index, [columns.values[index]])
+    checksum = zlib.crc32(record.value or b"", zlib.crc32(record.key or b""))
+    return Fingerprint(record.offset, checksum & 0xFFFFFFFF)
+
+
+def tag(fingerprint, committed):
+    # type: (Fingerprint, int) -> str
+    return " kiel-record=%d,%d,%08x" % (committed, fingerprint.offset, fingerprint.checksum)
+
+
+def read(tags, committed):
+    # type: (str, int) -> Optional[Fingerprint]
+    """Return the Fingerprint in the tags of the offset `committed`, or None if they have no valid one."""
+    match = _TAG.search(tags)
+    if match is None or int(match.group(1)) != committed:
+        return None
+    return Fingerprint(int(match.group(2)), int(match.group(3), 16))

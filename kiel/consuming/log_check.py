@@ -1,0 +1,177 @@
+"""Fetches the record of a reader's Fingerprint again, to find out whether the broker still has the same log.
+
+A reader is suspect once it is assigned, and after a fetch error or a leader change. It then delivers its buffered
+records, and is not fetched until this check has ended. A missing record proves nothing, because compaction and
+retention delete records too.
+"""
+
+import collections
+
+from tornado import gen
+
+from kiel import escaping, futures
+from kiel.constants import MAX_FETCH_BYTES
+from kiel.consuming import fingerprints, offsets, retriable_errors
+from kiel.exc import KielError
+from kiel.protocol import errors, records
+from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
+from kiel.protocol.list_offsets import EARLIEST
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Dict, Iterator, List, Optional, Tuple  # noqa: F401
+
+    from kiel.connection import Connection  # noqa: F401
+    from kiel.consuming.fetcher import Fetcher  # noqa: F401
+    from kiel.consuming.fingerprints import Fingerprint  # noqa: F401
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
+    from kiel.consuming.positions import Positions  # noqa: F401
+
+log = escaping.logger(__name__)
+
+# The partitions in one request, and the fetch size of each. A larger batch needs a request of its own.
+MAX_PARTITIONS = 100
+FETCH_BYTES = 16 * 1024
+
+# The outcomes of a check
+TRUSTED = "trusted"  # The record is the same, or missing.
+DIFFERENT = "different"
+BEYOND_END = "beyond the end"  # The log ends before the position. It could grow back before the next fetch.
+RETRY = "retry"
+
+
+class LogCheck(object):
+    """The checks of one BrokerLoop. Their responses bypass ``handle_fetch_response``, which would deliver them."""
+
+    def __init__(self, client, fetcher, positions, broker_id):
+        # type: (Any, Fetcher, Positions, int) -> None
+        self._client = client
+        self._fetcher = fetcher
+        self._positions = positions
+        self._broker_id = broker_id
+
+    @gen.coroutine
+    def run(self, readers):
+        # type: (List[PartitionReader]) -> Any
+        """Check these suspect readers. Return the KielError of a failed request, or None."""
+        stood = {reader: _standing(reader) for reader in readers}
+        try:
+            outcomes = yield self._compare(readers)
+        except KielError as error:
+            self._fetcher.heal()
+            if not retriable_errors.passes(error):
+                for reader in self._unchanged(stood):
+                    self._fetcher.fail(reader, error)
+            raise gen.Return(error)
+        invalid = collections.defaultdict(list)
+        for reader in self._unchanged(stood):
+            outcome = outcomes.get(reader, TRUSTED)
+            if outcome == TRUSTED:
+                reader.trust_log()
+            elif outcome == RETRY:
+                self._fetcher.put_off(reader)
+                self._fetcher.heal()
+            else:
+                invalid[outcome].append(reader)
+        stood = {reader: stood[reader] for reader in invalid[BEYOND_END]}
+        yield self._positions.out_of_range(self._broker_id, invalid[DIFFERENT], is_replaced=True)
+        yield self._positions.out_of_range(self._broker_id, self._unchanged(stood))
+
+    def _unchanged(self, stood):
+        # type: (Dict[PartitionReader, Any]) -> List[PartitionReader]
+        return [reader for reader in stood if stood[reader] == _standing(reader) and not self._client.closing]
+
+    @gen.coroutine
+    def _compare(self, readers):
+        # type: (List[PartitionReader]) -> Any
+        """Return {reader: outcome} for those that the broker was asked about."""
+        known = {reader: reader.fingerprint for reader in readers}
+        wanted = {reader: fingerprint for reader, fingerprint in known.items() if fingerprint is not None}
+        outcomes = {}  # type: Dict[PartitionReader, str]
+        if not wanted:
+            raise gen.Return(outcomes)
+        connection = yield self._client.cluster.connection(self._broker_id)
+        if connection.version_for(FetchRequest()) >= fingerprints.KAFKA_0_11_FETCH:
+            raise gen.Return(outcomes)
+        fetched = yield _fetch(connection, wanted, FETCH_BYTES)
+        out_of_range = {}
+        for reader, fingerprint in wanted.items():
+            data = fetched[reader]
+            size = _size_needed(data)
+            if size is not None:
+                data = (yield _fetch(connection, {reader: fingerprint}, size))[reader]
+            # The ordinary fetch reports any other error, and the reader is then suspect again.
+            reaction = errors.lookup(data.error_code).reaction
+            if not data.error_code:
+                steps = _search(fingerprint, data.records, self._client.max_decompressed_bytes)
+                outcomes[reader] = yield futures.in_slices(steps)
+            elif reaction == errors.REFRESH_METADATA:
+                outcomes[reader] = RETRY
+            elif reaction == errors.RESET_OFFSET and fingerprint.offset < (reader.position or 0):
+                out_of_range[reader] = fingerprint
+        if out_of_range:
+            outcomes.update((yield self._compare_with_log_starts(out_of_range)))
+        raise gen.Return(outcomes)
+
+    @gen.coroutine
+    def _compare_with_log_starts(self, out_of_range):
+        # type: (Dict[PartitionReader, Fingerprint]) -> Any
+        """Each of these records has either expired, or lies beyond the end. Return {reader: outcome}."""
+        tps = {reader: (reader.topic, reader.partition) for reader in out_of_range}
+        starts, _ = yield offsets.ask(self._client, dict.fromkeys(tps.values(), EARLIEST))
+        outcomes = {}
+        for reader, fingerprint in out_of_range.items():
+            start = starts[tps[reader]]
+            if isinstance(start, KielError):
+                outcomes[reader] = RETRY if retriable_errors.passes(start) else TRUSTED
+            else:
+                outcomes[reader] = TRUSTED if fingerprint.offset < start.offset else BEYOND_END
+        raise gen.Return(outcomes)
+
+
+def _standing(reader):
+    # type: (PartitionReader) -> Tuple[Any, ...]
+    """An outcome applies only while these stay the same."""
+    return reader.progress.moves, reader.buffer.fetch_offset, reader.leader.loop
+
+
+@gen.coroutine
+def _fetch(connection, wanted, size):
+    # type: (Connection, Dict[PartitionReader, Fingerprint], int) -> Any
+    """Return {reader: PartitionData} from the offsets of these Fingerprints."""
+    by_topic = collections.defaultdict(list)
+    for reader, fingerprint in wanted.items():
+        asked = FetchPartition(partition=reader.partition, fetch_offset=fingerprint.offset, partition_max_bytes=size)
+        by_topic[reader.topic].append(asked)
+    topics = [FetchTopic(topic=topic, partitions=partitions) for topic, partitions in by_topic.items()]
+    response = yield connection.send(FetchRequest(max_wait_ms=0, min_bytes=0, topics=topics))
+    found = {(topic.topic, each.partition_index): each for topic in response.responses for each in topic.partitions}
+    omitted = PartitionData(error_code=offsets.LEADER_NOT_AVAILABLE)
+    raise gen.Return({reader: found.get((reader.topic, reader.partition), omitted) for reader in wanted})
+
+
+def _size_needed(data):
+    # type: (PartitionData) -> Optional[int]
+    """Return the size of a second fetch for this partition alone, or None if that would not return more."""
+    if data.error_code:
+        return None
+    if not data.records:
+        # From Kafka 0.10.1, only a request's first partition gets a batch that exceeds the fetch size (KIP-74).
+        return FETCH_BYTES
+    size = records.first_size(data.records) or 0  # type: int
+    return size if len(data.records) < size <= MAX_FETCH_BYTES else None
+
+
+def _search(fingerprint, span, max_decompressed_bytes):
+    # type: (Fingerprint, Any, int) -> Iterator[Optional[str]]
+    """Look for the record in short steps. The result is TRUSTED or DIFFERENT."""
+    try:
+        for batch in records.batches(span):
+            for columns in batch.columns(max_decompressed_bytes=max_decompressed_bytes):
+                if columns is not None and columns.find(fingerprint.offset) < columns.count:
+                    found = fingerprints.of(columns, columns.find(fingerprint.offset))
+                    yield DIFFERENT if found.offset == fingerprint.offset and found != fingerprint else TRUSTED
+                    return
+                yield None
+    except KielError as error:
+        log.debug("cannot read the record at offset %d again: %s", fingerprint.offset, error)
+    yield TRUSTED
