@@ -8,7 +8,7 @@ from tornado import gen
 from kiel.cluster import cluster as cluster_module
 from kiel.cluster import refusal_tracker
 from kiel.consuming import assignment
-from kiel.coordination import recreated_topic_warning, subscription
+from kiel.coordination import subscription
 from kiel.exc import KielError
 from tests.clients import test_grouped
 from tests.support.batches import batch
@@ -103,7 +103,6 @@ def leaked_state(cluster, consumers, by_name):
 @pytest.fixture(autouse=True)
 def short_expiry(monkeypatch):
     monkeypatch.setattr(subscription, "LOST_SECONDS", 0.5)
-    monkeypatch.setattr(recreated_topic_warning, "MAX_TOPICS", TOPICS_PER_CYCLE)
     monkeypatch.setattr(cluster_module, "FORGET_SECONDS", 1.3)
     monkeypatch.setattr(assignment, "DELETION_ERROR_SECONDS", 0.5)
     monkeypatch.setattr(refusal_tracker, "ABANDONED_SECONDS", 0.1)
