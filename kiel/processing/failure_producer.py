@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 from typing import TYPE_CHECKING, Any, Awaitable, Callable, List, Optional, Sequence, Set, Tuple
 
 from kiel import clock, escaping
@@ -12,6 +11,7 @@ from kiel.processing.failure_topic_admin import HEADER_BYTES, PROPAGATION_SECOND
 from kiel.processing.failure_topic_names import RENAME, FailureTopicNames
 from kiel.processing.output_records import Message
 from kiel.processing.partition_state import Task
+from kiel.stored_errors import reset_traceback
 from kiel.type_aliases import TP
 
 if TYPE_CHECKING:
@@ -31,7 +31,23 @@ _CONTENTS_REFUSED = "INVALID_RECORD", "POLICY_VIOLATION"
 
 
 class RefusedRecordError(KielError):
-    """A retry or dead-letter topic refuses one record, and may accept others. The message names the remedy."""
+    """A retry or dead-letter topic refuses one record, and may accept others. The message names the remedy.
+
+    ``size`` is the record's uncompressed size. ``compressed`` is its size as sent if that exceeds the topic's
+    max.message.bytes, and otherwise 0.
+    """
+
+    def __init__(self, topic: str, cause: BaseException, size: int) -> None:
+        self.topic = topic
+        self.size = size
+        self.compressed = 0
+        remedy = "check the topic's configs"
+        if isinstance(cause, RecordTooLargeError):
+            self.compressed = cause.sent_bytes
+            remedy = "raise the size limit that it exceeds"
+        if self.compressed:
+            remedy = "raise the topic's max.message.bytes to %d" % (self.compressed + HEADER_BYTES)
+        super().__init__("topic %s refuses the record; %s (%s)" % (topic, remedy, cause))
 
 
 class FailureProducer:
@@ -118,29 +134,31 @@ class FailureProducer:
         the topic accept this record, and another KielError for any other failure.
         """
         message = Message(name, record.value, record.key, partition, None, headers)
-        write = functools.partial(self.with_compression_fallback, self.send, message, origin, stored)
-        try:
-            await self._with_size_increase(write, name, uncompressed_size(record, headers))
-        except ProduceError as error:
-            remedy = _remedy(error)
-            if remedy is not None:
-                raise RefusedRecordError(
-                    "topic %s refuses the record; %s (%s)" % (name, remedy, error.cause)
-                ) from error
-            self.admin.forget(name)
-            raise
+        size = uncompressed_size(record, headers)
 
-    async def _with_size_increase(self, write: Callable[[], Awaitable[None]], name: str, size: int) -> None:
+        async def write() -> None:
+            try:
+                await self.with_compression_fallback(self.send, message, origin, stored)
+            except ProduceError as error:
+                # If the broker disconnected instead of rejecting the record, its size causes an unknown outcome.
+                cause = error.cause.cause if isinstance(error.cause, UncertainError) else error.cause
+                if isinstance(cause, RecordTooLargeError) or getattr(cause, "name", None) in _CONTENTS_REFUSED:
+                    raise RefusedRecordError(name, cause, size) from error
+                self.admin.forget(name)
+                raise
+
+        await self._with_size_increase(write)
+
+    async def _with_size_increase(self, write: Callable[[], Awaitable[None]]) -> None:
         """Call `write`. If the record exceeds the topic's max.message.bytes, raise that limit and call it again.
 
         The source's limit may have grown, or its producer may have compressed the record better.
         """
         try:
             return await write()
-        except ProduceError as error:
-            sent_bytes = _refused_size(error)
-            # The broker may store it uncompressed. The smaller size is for a cluster that caps the limit.
-            if not (sent_bytes and await self.admin.raise_size_limit(name, [max(size, sent_bytes), sent_bytes])):
+        except RefusedRecordError as refusal:
+            limit = await self._raise_size_limit(refusal)
+            if limit is None or limit < refusal.compressed:
                 raise
         deadline = clock.now() + PROPAGATION_SECONDS
         backoff = RETRY_SECONDS
@@ -149,9 +167,21 @@ class FailureProducer:
             backoff *= 2
             try:
                 return await write()
-            except ProduceError as error:
-                if not _refused_size(error) or clock.now() + backoff > deadline:
+            except RefusedRecordError:
+                if clock.now() + backoff > deadline:
                     raise
+
+    async def _raise_size_limit(self, refusal: RefusedRecordError) -> Optional[int]:
+        """Return the topic's resulting max.message.bytes, or None if that is unknown or not the cause."""
+        if not refusal.compressed:
+            return None
+        return await self.admin.raise_size_limit(refusal.topic, refusal.size, refusal.compressed)
+
+    async def check_refusal(self, refusal: RefusedRecordError) -> None:
+        """Raise `refusal` again if the record still exceeds the limit. Another write would abort a transaction."""
+        limit = await self._raise_size_limit(refusal)
+        if limit is not None and limit < refusal.compressed:
+            raise reset_traceback(refusal)
 
     async def with_compression_fallback(self, send: Callable[..., Awaitable[None]], *arguments: Any) -> None:
         """Call `send`. If the cluster refuses compressed batches, turn compression off and call it again."""
@@ -181,27 +211,3 @@ def uncompressed_size(record: Record, headers: List[Tuple[str, Optional[bytes]]]
     """Return the bytes in the record's key and raw value, and in `headers`."""
     size = len(record.key or b"") + len(record.value or b"")
     return size + sum(len(name) + len(value or b"") for name, value in headers)
-
-
-def _refused_size(error: ProduceError) -> int:
-    """Return the compressed size of a record that exceeds max.message.bytes, or 0 for any other failure."""
-    cause = _cause(error)
-    return cause.sent_bytes if isinstance(cause, RecordTooLargeError) else 0
-
-
-def _remedy(error: ProduceError) -> Optional[str]:
-    """Return what an operator must do if the record itself was refused, or else None."""
-    cause = _cause(error)
-    if _refused_size(error):
-        return "raise the topic's max.message.bytes to %d" % (_refused_size(error) + HEADER_BYTES)
-    if isinstance(cause, RecordTooLargeError):
-        return "raise the size limit that it exceeds"
-    if getattr(cause, "name", None) in _CONTENTS_REFUSED:
-        return "check the topic's configs"
-    return None
-
-
-def _cause(error: ProduceError) -> BaseException:
-    """If the broker disconnected instead of rejecting the record, its size is the cause of an unknown outcome."""
-    cause: BaseException = error.cause.cause if isinstance(error.cause, UncertainError) else error.cause
-    return cause

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from typing import TYPE_CHECKING, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Sequence, Union
+from typing import TYPE_CHECKING, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Union
 
 from kiel import clock, escaping
 from kiel.exc import (
@@ -44,6 +44,9 @@ DEAD_LETTER_MS = 7 * 24 * 3600 * 1000
 RETRY_SECONDS = 0.1
 PROPAGATION_SECONDS = 5.0
 
+# After a denied size increase, records that are as large cause no admin request for this long.
+DENIAL_SECONDS = 5.0
+
 # The first Produce version with record headers. The same Kafka release added metadata requests that do not auto-create
 # topics.
 HAS_HEADERS = 3
@@ -58,6 +61,14 @@ class TopicSpec(NamedTuple):
     source: str
     delay: Optional[int] = None
     partitions: int = 1
+
+
+class _Denial(NamedTuple):
+    """The cluster has refused to raise a topic's `limit` for a record of `size` bytes."""
+
+    size: int
+    limit: int
+    until: float
 
 
 @contextlib.contextmanager
@@ -135,6 +146,7 @@ class FailureTopicAdmin:
         self._lock = asyncio.Lock()
         # {existing topic: {source topic: a lower bound on the partition count}}
         self._known: Dict[str, Dict[str, int]] = {}
+        self._denials: Dict[str, _Denial] = {}
 
     @property
     def has_headers(self) -> bool:
@@ -189,6 +201,7 @@ class FailureTopicAdmin:
         """Stop following these topics, whose source is no longer subscribed."""
         for name in names:
             self.forget(name)
+            self._denials.pop(name, None)
             if self._admin.cluster is not None:
                 self._admin.cluster.forget(name)
 
@@ -293,18 +306,25 @@ class FailureTopicAdmin:
         """Return the topic's max.message.bytes, or None if the cluster does not report it."""
         return _number(await self._configs(name), MAX_BYTES)
 
-    async def raise_size_limit(self, name: str, sizes: Sequence[int]) -> bool:
-        """Make the topic accept the first of these record sizes that the cluster allows. Return whether it does."""
+    async def raise_size_limit(self, name: str, size: int, compressed: int) -> Optional[int]:
+        """Raise max.message.bytes for a record, if the cluster allows it. Return the limit, or None if it is unknown.
+
+        The broker may store the record uncompressed. The compressed size is for a cluster that caps the limit.
+        """
         # Concurrent calls must not lower each other's limit.
         async with self._lock:
+            denial = self._denials.get(name)
+            if denial is not None and compressed >= denial.size and clock.now() < denial.until:
+                return denial.limit
             limit = await self.size_limit(name)
             if limit is None:
-                return False
-            for size in sizes:
-                wanted = min(size + HEADER_BYTES, MAX_SIZE_LIMIT)
+                return None
+            for each in max(size, compressed), compressed:
+                wanted = min(each + HEADER_BYTES, MAX_SIZE_LIMIT)
                 if limit >= wanted or await self._set_config(name, MAX_BYTES, wanted):
-                    return True
-            return False
+                    return max(limit, wanted)
+            self._denials[name] = _Denial(compressed, limit, clock.now() + DENIAL_SECONDS)
+            return limit
 
     async def _set_config(self, name: str, config: str, value: Union[int, str]) -> bool:
         """Return whether the cluster has accepted the change."""

@@ -115,15 +115,23 @@ def test_replay_uses_custom_topic_names_when_source_has_maximum_limits(kafka, na
     assert process(kafka, name, id, count=3, **options) == [0, 1, 2]
 
 
-def test_too_small_dead_letter_topic_raises_configuration_error(kafka, name, logbook):
+@pytest.mark.parametrize("is_transactional", [False, True])
+def test_size_limits_are_raised_for_a_large_record(kafka, name, logbook, is_transactional):
     dead = "dlq.%s.%s" % (name, name)
-    kafka.create_topic(dead, config={"max.message.bytes": 1000})
-    fill(kafka, name, [os.urandom(2000).hex()], {"retention.ms": -1})
-    with pytest.raises(kiel.ConfigurationError, match=dead + ".*raise the topic's max.message.bytes"):
-        process(kafka, name, fail)
-    assert len(process(kafka, name, id)) == 1
-    assert admin(kafka, "describe_configs", "topic", dead)[dead]["retention.ms"].value == "-1"
-    logbook.allow(dead)
+    for topic in dead, "retry.%s.%s.10ms" % (name, name):
+        kafka.create_topic(topic, 2, config={"max.message.bytes": 1000})
+    fill(kafka, name, [os.urandom(100000).hex(), "next"], {"retention.ms": -1})
+
+    def handle(record):
+        if record.value != "next":
+            fail(record)
+
+    options = dict(retry_later_ms=10, transactional_id=name if is_transactional else None)
+    assert process(kafka, name, handle, **options) == ["next"]
+    configs = admin(kafka, "describe_configs", "topic", dead)[dead]
+    assert configs["retention.ms"].value == "-1" and int(configs["max.message.bytes"].value) > 200000
+    for text in "MESSAGE_TOO_LARGE", "transaction was aborted":
+        logbook.allow(text)
 
 
 def test_colliding_dead_letter_topic_name_raises_configuration_error(kafka, name):

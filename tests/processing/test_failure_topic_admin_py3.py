@@ -23,6 +23,7 @@ class HostedAdmin:
         self.caps = dict(caps)
         self.error = error
         self.topic_errors = {}
+        self.alterations = 0
         self.source = "topic"  # of every config
 
     def track(self, name):
@@ -55,6 +56,7 @@ class HostedAdmin:
         self.configs[name] = {key: str(value) for key, value in configs.items()}
 
     async def alter_configs(self, kind, changes):
+        self.alterations += 1
         for name, configs in changes.items():
             if any(configs.get(key, 0) > cap for key, cap in self.caps.items()):
                 raise kiel.BrokerError(44, "POLICY_VIOLATION", False)
@@ -111,27 +113,35 @@ def test_cluster_that_refuses_min_insync_replicas_gets_the_other_configs():
     assert admin.prepare(1000)[0] == str(DAY + 1000)
 
 
-@pytest.mark.parametrize(
-    "cap, is_raised, limit",
-    [(10**8, True, 5000000 + 65536), (2000000, True, 1500000 + 65536), (1000000, False, 1000000)],
-)
-def test_size_limit_is_raised_as_far_as_the_cluster_allows(cap, is_raised, limit):
-    async def run():
-        return await FailureTopicAdmin(admin).raise_size_limit("orders", [5000000, 1500000])
+def raise_size_limit(admin, *sizes):
+    """Return the limit after each of these (uncompressed, compressed) sizes."""
 
+    async def run():
+        topics = FailureTopicAdmin(admin)
+        return [await topics.raise_size_limit("orders", *each) for each in sizes]
+
+    return asyncio.run(run())
+
+
+@pytest.mark.parametrize("cap, limit", [(10**8, 5000000 + 65536), (2000000, 1500000 + 65536), (1000000, 1000000)])
+def test_size_limit_is_raised_as_far_as_the_cluster_allows(cap, limit):
     admin = HostedAdmin({"max.message.bytes": "1000000"}, {"max.message.bytes": cap})
-    assert asyncio.run(run()) is is_raised
+    assert raise_size_limit(admin, (5000000, 1500000)) == [limit]
     assert admin.configs["orders"] == {"max.message.bytes": str(limit)}
 
 
-@pytest.mark.parametrize("configs, is_accepted", [({"max.message.bytes": "9000000"}, True), ({}, False)])
-def test_higher_or_unknown_size_limit_is_not_changed(configs, is_accepted):
-    async def run():
-        return await FailureTopicAdmin(admin).raise_size_limit("orders", [5000000])
-
+@pytest.mark.parametrize("configs, limit", [({"max.message.bytes": "9000000"}, 9000000), ({}, None)])
+def test_higher_or_unknown_size_limit_is_not_changed(configs, limit):
     admin = HostedAdmin(dict(configs))
-    assert asyncio.run(run()) is is_accepted
+    assert raise_size_limit(admin, (5000000, 1500000)) == [limit]
     assert admin.configs["orders"] == configs
+
+
+def test_denied_size_increase_is_repeated_only_for_a_smaller_record():
+    admin = HostedAdmin({"max.message.bytes": "1000000"}, {"max.message.bytes": 2000000})
+    limits = raise_size_limit(admin, *[(5000000, 5000000)] * 100, (1500000, 1500000))
+    assert limits == [1000000] * 100 + [1500000 + 65536]
+    assert admin.alterations == 3
 
 
 @pytest.mark.parametrize(
