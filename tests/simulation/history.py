@@ -178,8 +178,9 @@ class Condition:
 class History:
     """The runner sets ``now`` to its clock. Workloads add the ``violations`` that they detect during the run.
 
-    Consumers cannot deserialize the ``invalid_records``. Unless a partition without an offset ``starts_at_beginning``,
-    only a RESET event gives it a position.
+    Consumers cannot deserialize the ``invalid_records``. ``undecodable_until`` is {record id: when the deserializer is
+    fixed for it}; those records must be delivered. Unless a partition without an offset ``starts_at_beginning``, only a
+    RESET event gives it a position.
     """
 
     def __init__(self, settings):
@@ -192,6 +193,7 @@ class History:
         self.consumer_events = []
         self.assignments = []
         self.invalid_records = set()
+        self.undecodable_until = {}
         self.starts_at_beginning = True
         self.jobs = {}
         self.calls = []

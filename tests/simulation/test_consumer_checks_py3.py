@@ -50,6 +50,12 @@ def test_acknowledged_offset_must_be_safe_to_commit(script, expected):
     assert kinds(commits.commits_cover_only_acknowledged_records, history_of(script)) == expected
 
 
+def test_commit_must_not_pass_a_held_record():
+    history = history_of("a acknowledged 0, a acknowledged 2, a stored 3")
+    history.undecodable_until = {1: 1.0}
+    assert kinds(commits.commits_cover_only_acknowledged_records, history) == ["commit passed an unhandled record"]
+
+
 @pytest.mark.parametrize(
     "deserializing, delivered, is_valid",
     [(3, 3, True), (0, 0, True), (3, 4, False), (None, 3, False), (None, None, False)],

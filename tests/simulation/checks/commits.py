@@ -45,7 +45,10 @@ def _describe(partition, event):
 
 
 def commits_cover_only_acknowledged_records(history):
-    """A seek or an offset reset acknowledges the records before it. No fault is exempt."""
+    """No commit passes a record that the application has not received and acknowledged, such as a held or unread one.
+
+    A seek or an offset reset acknowledges the records before it. No fault is exempt.
+    """
     for partition in partitions(history):
         acknowledged = set()
         for event in partition.events:

@@ -124,7 +124,7 @@ def _highest_jump(partition):
 
 def invalid_records_are_reported(history):
     """Unless on_error is "skip", a consumer passes an invalid record only after the application has received it."""
-    for partition in partitions(history) if history.settings.consumer.get("on_error", "skip") != "skip" else ():
+    for partition in partitions(history) if history.settings.consumer.get("on_error") != "skip" else ():
         reported = {event.record_id for event in partition.events if event.kind == events.REPORTED}
         jumped_to = _highest_jump(partition)
         for entry in partition.entries:

@@ -89,7 +89,7 @@ async def run_group(world, member_class, observe_response, disturb_members, coun
     # An application's own store has no leader epochs, so it cannot detect log truncation.
     ways += [] if replaces_records(world) else [OVERRIDE_STORE, CALLBACK_STORE] * 2
     way = random.choice(ways)
-    choose_consumer_settings(world, ["latest"] * 6 + ["earliest"] * 3 + ["none"])
+    choose_consumer_settings(world, ["latest"] * 4 + ["earliest"] * 5 + ["none"])
     world.history.starts_at_beginning = world.settings.consumer["auto_offset_reset"] == "earliest"
     habits = Habits.choose(world)
     world.history.log("workload", f"commits: {way}; {habits}")

@@ -125,7 +125,7 @@ class GroupedMember(group_members.Member):
 
 def connect(process, topics, kind=kiel.GroupedConsumer, **settings):
     chosen = process.world.settings.consumer
-    settings = {"auto_offset_reset": "earliest", "isolation_level": "read_committed", **chosen, **settings}
+    settings = groups.without_defaults({**chosen, **settings})
     return process.connect(
         kind,
         groups.GROUP,

@@ -14,6 +14,7 @@ FEEDS = 10
 # A group must catch up this soon after the last record was written.
 CATCH_UP_SECONDS = 45
 RETRY_SECONDS = 0.3
+SAFE_DEFAULTS = (("auto_offset_reset", "earliest"), ("on_error", "hold"), ("isolation_level", "read_committed"))
 
 _ASSIGNORS = {
     "eager": dict(membership_protocol=kiel.RangeProtocol),
@@ -74,10 +75,14 @@ async def feed(world, topics):
         world.cluster.feed(topic, partition, random.randint(1, 3))
 
 
+def without_defaults(settings):
+    """Omit the safe values, which the checks assume. They then fail if a consumer has another default."""
+    return {name: value for name, value in settings.items() if (name, value) not in SAFE_DEFAULTS}
+
+
 def consumer_settings(process, **settings):
     chosen = process.world.settings
-    defaults = dict(deserializer=bytes, auto_offset_reset="earliest", isolation_level="read_committed")
-    settings = {**defaults, **chosen.consumer, **_ASSIGNORS[chosen.assignor], **settings}
+    settings = without_defaults({"deserializer": bytes, **chosen.consumer, **_ASSIGNORS[chosen.assignor], **settings})
     settings["fetch_interval_ms"] = min(settings["fetch_interval_ms"], settings["max_wait_time"] / 2)
     if chosen.assignor == "KIP-848":
         # The group's config replaces it.

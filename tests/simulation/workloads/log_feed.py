@@ -74,9 +74,18 @@ class LogFeed:
             count = LARGE_BATCH
         for record in self._world.cluster.feed(*tp, count, self._codec, producer_id, has_keys=True):
             if self._has_invalid_records and not self._world.have_faults_ended and self._random.random() < 0.12:
-                self._world.history.invalid_records.add(record.id)
+                self._make_undecodable(record.id)
         if producer_id >= 0:
             self._open.add((tp, producer_id))
+
+    def _make_undecodable(self, record_id):
+        """Under "hold", the partition waits until a deploy fixes the deserializer."""
+        world = self._world
+        if world.settings.consumer["on_error"] == "hold":
+            seconds = self._random.choice([0.3, 2, 10])
+            world.history.undecodable_until[record_id] = min(world.now() + seconds, world.faults_end_at)
+        else:
+            world.history.invalid_records.add(record_id)
 
     def _end_transaction(self, tp, producer_id):
         self._open.discard((tp, producer_id))

@@ -8,7 +8,7 @@ from kiel.testing.apis.share_groups import share_group
 from tests.simulation import situations
 from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import record_id
-from tests.simulation.workloads.groups import GROUP, INPUT
+from tests.simulation.workloads.groups import GROUP, INPUT, without_defaults
 from tests.simulation.workloads.operation import Operation, step
 
 SECOND_INPUT = "input2"
@@ -31,7 +31,7 @@ class ShareOperation(Operation):
         pick = self.random.choice
         self._runs_process = pick([False, True])
         self._topics = pick([[INPUT], [INPUT, SECOND_INPUT]])
-        self._on_error = pick(["skip", "raise", self._note_undecodable, self._note_undecodable_later])
+        self._on_error = pick(["hold", "hold", "skip", "raise", self._note_undecodable, self._note_undecodable_later])
         self._key_deserializer = pick([None, bytes])
         self._limit_source = pick(["group", "group", "broker", "nobody", "denied"])
         self._max_records = pick([2, 500])
@@ -78,7 +78,7 @@ class ShareOperation(Operation):
     async def serve(self, process):
         settings = dict(deserializer=self.deserialize, key_deserializer=self._key_deserializer, max_wait_time=1000)
         if not self._runs_process:
-            settings.update(on_error=self._on_error, max_records=self._max_records)
+            settings.update(without_defaults(dict(on_error=self._on_error, max_records=self._max_records)))
         consumer = await process.connect(kiel.ShareConsumer, GROUP, self._topics, **settings)
         self.consumers[process] = consumer
         if self._starts_at_end:
@@ -129,6 +129,7 @@ class ShareOperation(Operation):
     @step("a share group met undecodable records")
     async def write_undecodable(self):
         partition = self.random.choice(self.partitions())
+        held = set()
         for number, each in enumerate(self.append(partition, [None] * 6)):
             if number % 3 != 1:
                 self.ledger.expect(each)
@@ -136,6 +137,13 @@ class ShareOperation(Operation):
             self.undecodable.add(each)
             if self._runs_process or callable(self._on_error):
                 self.ledger.expect(f"undecodable {each}")
+            elif self._on_error == "hold":
+                self.ledger.expect(each)
+                held.add(each)
+        if held:
+            # A deploy fixes the deserializer.
+            await asyncio.sleep(2)
+            self.undecodable -= held
 
     @step("a share consumer met a schema that it could not use")
     async def write_unusable_schema(self):

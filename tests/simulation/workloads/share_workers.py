@@ -5,6 +5,7 @@ import contextlib
 import functools
 
 import kiel
+from kiel import futures
 from tests.simulation import situations
 from tests.simulation.checks.share_locks import RACE_SECONDS
 from tests.simulation.process import CallCancelled
@@ -26,6 +27,7 @@ from tests.simulation.workloads.share_observer import GROUP, TOPIC, ObservedCons
 
 CLOSE_MS = 10000
 
+ABANDONED = situations.declare("a share worker abandoned a call")
 CANCELLED_LATE = situations.declare("a share consume() was cancelled after it had taken records")
 
 
@@ -146,11 +148,27 @@ class ProcessApplication(Application):
             self._decide([max([self._delivery(record), *known], key=lambda each: each.count)], verdict)
 
 
+def _unread(call):
+    """Return a Future that ends with `call`, but has no records, because nothing reads them."""
+    ended = asyncio.Future()
+
+    def on_done(_):
+        if call.cancelled() or call.exception() is not None:
+            futures.pass_on(call, ended)
+        else:
+            futures.resolve(ended, [])
+
+    call.add_done_callback(on_done)
+    ended.add_done_callback(lambda _: call.done() or call.cancel())
+    return ended
+
+
 class ConsumeApplication(Application):
     async def run(self):
         random = self._random
         self.worker.max_poll_seconds = random.choice([1.5, 300, 300])
         await self._connect(max_poll_interval_ms=int(1000 * self.worker.max_poll_seconds), on_error=self._on_error)
+        self._abandons = self._process.world.random("abandons " + self._process.name)
         held = []
         while True:
             try:
@@ -188,7 +206,10 @@ class ConsumeApplication(Application):
         self._decide(held, ACCEPT)
         method = self.consumer.consume if as_values else self.consumer.consume_records
         call = method(max_records=max_records, timeout_ms=self._random.choice([None, None, None, 0, 30, 1200]))
-        if self._random.random() < 0.2 and not self._process.world.have_faults_ended:
+        if self._abandons.random() < 0.1 and not self._process.world.have_faults_ended:
+            call = _unread(call)
+            self._process.world.history.reach(ABANDONED)
+        elif self._random.random() < 0.2 and not self._process.world.have_faults_ended:
             # Like a short timeout, this leaves a fetch in flight.
             call.cancel()
         elif self._random.random() < 0.2 and not self._process.world.have_faults_ended:

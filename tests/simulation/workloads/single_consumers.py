@@ -70,7 +70,7 @@ class Reader(PollLoops):
         names = "auto_offset_reset", "isolation_level", "max_wait_time", "min_bytes", "max_bytes", "fetch_interval_ms"
         settings = {name: chosen[name] for name in names}
         settings["out_of_range_reset"] = chosen.get("out_of_range_reset")
-        return self.process.connect(kind, **settings, **self.reading_settings())
+        return self.process.connect(kind, **groups.without_defaults({**settings, **self.reading_settings()}))
 
     def _note_start(self, tp):
         self.note(events.STARTED, tp)
