@@ -13,8 +13,6 @@ import pytest
 import six
 from kazoo.handlers.threading import SequentialThreadingHandler
 
-from kiel.connection import broker_version
-from kiel.log_once import LogOnce
 from tests.support import kafka as kafka_servers
 from tests.support import kerberos, needs, relayed_servers, scheduling, secrets, virtual_time
 from tests.support.case_sampling import TESTS_PER_FILE, OneCasePerTest, mark_sample
@@ -162,9 +160,6 @@ def logbook(request):
     if not request.module.__name__.endswith("test_argument_mistakes_py3"):
         # It is logged once per process, in whichever test first produces a timestamp of 0.
         book.allow("is stored as 1 January 1970")
-    if not request.module.__name__.endswith("test_broker_version"):
-        # It is logged once per process, in whichever test first connects to Kafka 0.9.
-        book.allow("runs Kafka 0.9, where")
     if request.function.__name__ != "test_start_counts_the_first_time":
         book.allow("was first consumed with")
     if request.function.__name__ != "test_the_same_failure_is_logged_once_and_counted":
@@ -193,12 +188,6 @@ def zookeeper_outage(logbook):
     """Allow the warning that depends only on how long a real ZooKeeper stays unavailable."""
     yield
     logbook.allow("has not responded for the session timeout")
-
-
-@pytest.fixture
-def unlogged_version_warning(monkeypatch):
-    """Reset the ``broker_version`` warnings, which kiel logs only once per process."""
-    monkeypatch.setattr(broker_version, "_log_once", LogOnce(logging.getLogger(broker_version.__name__)))
 
 
 @pytest.fixture

@@ -26,7 +26,6 @@ def hint(client_class, name):
         (Producer, "linger", "linger_ms"),
         (Producer, "linegr_ms", "linger_ms"),
         (Producer, "ack_timeout_ms", "ack_timeout"),
-        (Producer, "api_version", "broker_version"),
         (Producer, "clientId", "client_id"),
         (SingleConsumer, "deserialiser", "deserializer"),
         (ManagedConsumer, "auto_commit", "autocommit"),

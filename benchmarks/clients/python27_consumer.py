@@ -29,7 +29,6 @@ def connect_kiel(job, topic):
         [job["zookeeper"]],
         topics=[topic],
         auto_offset_reset="earliest" if job["backlog"] else "latest",
-        broker_version=job["broker_version"],
     )
     yield consumer.connect()
     raise gen.Return((consumer, lambda: consumer.consume(topic)))

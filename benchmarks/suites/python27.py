@@ -34,7 +34,7 @@ class Stack(NamedTuple):
     label: str
     port: int
     baseline: str
-    broker_version: Optional[str] = None
+    has_create_topics: bool = True
     compression: Optional[str] = None
 
     @property
@@ -74,14 +74,13 @@ def _run(client: str, job: Dict[str, Any]) -> Run:
 
 
 def _producer(stack: Stack, **settings: Any) -> Any:
-    settings.update(broker_version=stack.broker_version, compression=stack.compression)
-    return kiel.BlockingProducer(stack.broker, **settings)
+    return kiel.BlockingProducer(stack.broker, compression=stack.compression, **settings)
 
 
 def _create_topic(stack: Stack, backlog: int, batch_size: int) -> str:
     topic = "bench-python27-" + uuid.uuid4().hex
     # Kafka 0.9 has no CreateTopics request, and creates the topic for its first record.
-    if stack.broker_version is None:
+    if stack.has_create_topics:
         admin.create_topic(stack.port, topic, old_kafka.PARTITIONS, 1, {})
         admin.wait_for_partitions([stack.port], topic, old_kafka.PARTITIONS)
     with _producer(stack, batch_size=batch_size, linger_ms=2000) as producer:
@@ -125,7 +124,6 @@ def _compare(stack: Stack, workload: str, zookeeper: str, smoke: bool) -> Dict[s
             topic = _create_topic(stack, backlog, batch_size)
         job = {
             "broker": stack.broker,
-            "broker_version": stack.broker_version,
             "zookeeper": zookeeper,
             "topic": topic,
             "backlog": backlog,
@@ -139,7 +137,7 @@ def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
     note = _environment_note()
     with ZooKeeperServer() as zookeeper, old_kafka.OldKafka("0.9.0.1", zookeeper.address) as old:
         stacks = [
-            Stack("Kafka 0.9, snappy", old.port, "kiel 0.9.3", "0.9", "snappy"),
+            Stack("Kafka 0.9, snappy", old.port, "kiel 0.9.3", has_create_topics=False, compression="snappy"),
             Stack("Kafka " + maven.KAFKA, port, "kafka-python"),
         ]
         rows = [_compare(stack, workload, zookeeper.address, smoke) for stack in stacks for workload in WORKLOADS]

@@ -49,9 +49,6 @@ def parse_options():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--brokers", help="Kafka's HOST:PORT,...")
     parser.add_argument("--zookeeper", help="ZooKeeper's HOST:PORT,...")
-    parser.add_argument(
-        "--broker-version", choices=["0.8.2", "0.9"], help="for Kafka before 0.10"
-    )
     parser.add_argument("--database", default="orders.db", help="default: orders.db")
     parser.add_argument("--host", default="127.0.0.1", help="default: 127.0.0.1")
     parser.add_argument("--port", type=int, default=8888, help="default: 8888")
@@ -59,8 +56,8 @@ def parse_options():
     options = parser.parse_args()
     if bool(options.brokers) != bool(options.zookeeper):
         parser.error("pass both --brokers and --zookeeper, or neither")
-    if not options.brokers and (options.processes != 1 or options.broker_version):
-        parser.error("--processes and --broker-version require --brokers")
+    if not options.brokers and options.processes != 1:
+        parser.error("--processes requires --brokers")
     return options
 
 
@@ -86,9 +83,7 @@ def run_shop(options):
     logging.getLogger("kiel").setLevel(logging.INFO)
     sockets = listen(options.host, options.port)
     if options.brokers:
-        shop = Shop(
-            options.brokers, options.zookeeper, options.database, options.broker_version
-        )
+        shop = Shop(options.brokers, options.zookeeper, options.database)
         serve(shop, sockets, options.processes)
         return
     with EmbeddedCluster() as cluster, EmbeddedZooKeeper() as zookeeper:

@@ -12,11 +12,10 @@ from rejects import Rejects
 
 
 class Shop(object):
-    def __init__(self, brokers, zk_hosts, database, broker_version=None):
+    def __init__(self, brokers, zk_hosts, database):
         common = dict(
             connect_in_background=True,  # start even if Kafka is down
             fast_failover=True,  # leave a dead broker after the leader election
-            broker_version=broker_version,
         )
         # Every topic needs an entry. None means JSON.
         formats = {"orders": None, "invoices": None, "rejects": bytes}

@@ -13,7 +13,6 @@ FLAGS = (
     ("certfile", "--cert"),
     ("keyfile", "--tls-key"),
     ("address_map", "--address-map"),
-    ("broker_version", "--broker-version"),
     ("connect_timeout_ms", "--timeout-ms"),
     ("api_timeout_ms", "--api-timeout-ms"),
     ("zk_hosts", "--zookeeper"),

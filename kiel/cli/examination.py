@@ -7,7 +7,6 @@ A finding is a dict that tells it, as JSON can have it:
 - "stages": [{"stage": one of STAGES, "ok", "ms"}], up to the one that failed
 - "tls" (its version) and "certificate_until" (a date), where TLS is used
 - "kafka" (the version that its APIs imply) and "apis" ({name: [lowest version, highest]}), once it has told
-- "warning", if Kafka 0.9 was examined without --broker-version
 """
 import ssl
 import time
@@ -16,7 +15,7 @@ from tornado import gen
 
 from kiel import clock, futures
 from kiel.cli import advice, error_rewriting
-from kiel.connection import attempts, broker_version, handshake
+from kiel.connection import attempts, handshake
 from kiel.exc import AuthenticationError, KielError, text_of
 from kiel.protocol import releases
 from kiel.protocol.coordinator import GroupCoordinatorRequest
@@ -81,7 +80,7 @@ def examine_all(addresses, settings):
 def examine(host, port, settings):
     """(finding, metadata response or None) of one address."""
     history, secured = _ConnectionHistory(), {}
-    response = error = None
+    opened = response = error = None
     try:
         opened = yield attempts.connect(host, port, settings, history)
         secured = _secured(opened)
@@ -90,21 +89,19 @@ def examine(host, port, settings):
         error = failure
     ended = clock.now()
     # (When TLS fails, a plain connection follows.)
-    attempt = [each for each in history.all if each.settings.ssl is settings.ssl][-1]
+    attempt = opened or [each for each in history.all if each.settings.ssl is settings.ssl][-1]
     attempt.close()
     finding = {"address": attempt.address, "ok": error is None, "stages": _stages(attempt, ended, error)}
     finding.update(secured)
     if attempt.versions:
         finding["kafka"] = releases.implied(attempt.versions)
         finding["apis"] = {name: list(attempt.versions[api.key]) for name, api in APIS if api.key in attempt.versions}
-    if broker_version.is_missing(attempt):
-        finding["warning"] = advice.BROKER_VERSION
     if error is not None:
         stage = finding["stages"][-1]["stage"]
         problem = getattr(error, "reason", None) or text_of(error)
         finding["problem"] = error_rewriting.with_flags(problem)
         finding["advice"] = advice.on(stage, error, problem, host, settings)
-        if stage == "metadata" and settings.sasl is None:
+        if stage == "metadata" and settings.sasl is None and not attempt.is_old:
             finding.update((yield _offer(host, port, settings)))
     raise gen.Return((finding, response))
 

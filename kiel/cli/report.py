@@ -38,7 +38,6 @@ def conclusion(document):
     failed = [finding for finding in findings if not finding["ok"]]
     parts = [sorted({_spoken(finding) for finding in findings if "kafka" in finding})]
     parts += [["%s: %s" % (_label(finding), finding["problem"]), "  " + finding["advice"]] for finding in failed]
-    parts.append(sorted({"Warning: " + finding["warning"] for finding in findings if "warning" in finding}))
     coordinator = document.get("coordinator", {})
     if coordinator:
         parts.append(_coordinator_lines(coordinator))

@@ -65,6 +65,4 @@ def advice(source, accepted):
         sentences.append("For Java's string format, pass %s to load()" % ", ".join(arguments))
     if STRATEGY in source.unused:
         sentences.append("kiel applies only built-in assignors; pass a custom one to load() as membership_protocol")
-    if source.unused.get("broker.version.fallback"):
-        sentences.append("kiel negotiates API versions; for Kafka 0.8.2 or 0.9, pass broker_version (--broker-version)")
     return sentences

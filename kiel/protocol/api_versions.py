@@ -73,7 +73,6 @@ class ApiVersionsRequest(Request):
     kafka = "0.10"
     response = ApiVersionsResponse
     throttle_from = 2
-    may_be_left_out = True
     parts = (
         Field("client_software_name", String, since=3, ignorable=True),
         Field("client_software_version", String, since=3, ignorable=True),

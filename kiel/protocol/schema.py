@@ -107,10 +107,8 @@ class Request(Message):
     throttle_from = None  # type: Optional[int]
     # whether the broker sends a response at all
     answered = True
-    # whether old brokers may answer the next request without a word to this one, or answer it with correlation id 0
-    may_be_left_out = may_lose_its_id = False
-    # replaces the version in the request header, but not that of the encoding
-    header_version = None  # type: Optional[int]
+    # whether old brokers may answer it with correlation id 0
+    may_lose_its_id = False
     # set in kiel 0.9's offset requests, whose broker and version the client chooses
     routed_version = None  # type: Optional[int]
 

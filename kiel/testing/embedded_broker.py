@@ -118,14 +118,16 @@ class EmbeddedConnection(AcceptedConnection):
         # type: (bytes) -> framing.Call[Request]
         call = super(EmbeddedConnection, self).receive(data)
         seen = self.broker.faults.seen
-        if seen is not None:
+        if seen is not None and not framing.is_version_probe(call):
             seen.append(SeenRequest(self.broker.node_id, names.KEYS[call.api], call.api, clock.now() * 1000))
         return call
 
     @gen.coroutine
     def respond(self, call):
         # type: (framing.Call[Request]) -> Any
-        code = self.broker.faults.next_error(names.api_key(call.api), self.broker.node_id)
+        code = 0
+        if not framing.is_version_probe(call):
+            code = self.broker.faults.next_error(names.api_key(call.api), self.broker.node_id)
         response = CLOSE_CONNECTION  # type: Any
         if code != names.DISCONNECT:
             response = apis.HANDLERS[call.api](self.broker, call, InjectedError(code))

@@ -34,6 +34,8 @@ else:
     Call = collections.namedtuple("Call", "api version body time connection correlation_id client_id")
 
 _HEADER = struct.Struct(">hhih")
+# The API, version and correlation id of the request with which kiel recognizes brokers before Kafka 0.10
+_VERSION_PROBE = "metadata", 1, 0
 _plans = {}  # type: Dict[Tuple[Type[Request], int], Any]
 
 
@@ -49,7 +51,9 @@ def parse_request(broker, data, time, connection):
     start = _HEADER.size + max(0, length)
     client_id = data[_HEADER.size : start].decode("utf-8", "replace") if length >= 0 else None
     lowest, highest = broker.versions[request_class.api]
-    if lowest <= version <= highest:
+    # Every Kafka that has ApiVersions answers kiel's probe.
+    is_probe = (request_class.api, version, correlation_id) == _VERSION_PROBE
+    if lowest <= version <= highest or is_probe:
         start = _skip_tagged_fields(data, start) if request_class.is_flexible(version) else start
         body = broker.decode(request_class, data, version, start)
     elif request_class.api == "api_versions":
@@ -57,6 +61,12 @@ def parse_request(broker, data, time, connection):
     else:
         raise ProtocolError("the version is not advertised", request_class.api, version)
     return Call(request_class.api, version, body, time, connection, correlation_id, client_id)
+
+
+def is_version_probe(call):
+    # type: (Call[Any]) -> bool
+    """Whether the request only starts kiel's handshake. Tests do not see it, and their injected errors skip it."""
+    return (call.api, call.version, call.correlation_id) == _VERSION_PROBE and call.body.topics == []
 
 
 def decode_body(request_class, data, version, start):

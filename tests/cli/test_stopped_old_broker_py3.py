@@ -35,7 +35,7 @@ def test_filters_select_the_same_partitions_as_kafka_topics(brokers, kiel_cli):
     first = brokers[0]
 
     def selected(*flags):
-        status, out, _ = kiel_cli(first, "topics", "describe", "--json", "--broker-version", first.version, *flags)
+        status, out, _ = kiel_cli(first, "topics", "describe", "--json", *flags)
         assert status == 0
         return {(name, number) for name, topic in json.loads(out).items() for number in topic["partitions"]}
 
@@ -50,6 +50,6 @@ def test_filters_select_the_same_partitions_as_kafka_topics(brokers, kiel_cli):
     brokers[2].shut_down()
     compare("--unavailable-partitions", {("single", "2")})
     compare("--under-replicated-partitions", {("single", "2"), ("orders", "0"), ("orders", "1"), ("orders", "2")})
-    err = kiel_cli(first, "topics", "describe", "--broker-version", first.version)[2]
+    err = kiel_cli(first, "topics", "describe")[2]
     assert ("-1 stands for stopped brokers" in err) == (first.version != "0.10.2.2")
     assert ("outdated ISR" in err) == (first.version == "0.8.2.2")

@@ -11,8 +11,7 @@ from tests.support.clients import connected, consumer_of, member_of
 from tests.support.consuming import gathered
 from tests.support.error_codes import code_of
 from tests.support.loop import on_loop
-from tests.support.old_scripted import BEFORE_0_10
-from tests.support.scripted import Error, Late, ScriptedBroker, ScriptedCluster, Skip
+from tests.support.scripted import Error, Late, ScriptedCluster
 from tests.support.waiting import until
 
 WARNING = "DNS or a proxy does not lead that address to another broker"
@@ -107,22 +106,6 @@ def test_lasting_refusal_reconnects_at_a_limited_rate(logbook):
         kafka.brokers[0].on("fetch", Error(code_of("NOT_LEADER_OR_FOLLOWER")))
         yield poll_for(consumer, REFUSED_SECONDS)
         assert 2 <= len(kafka.brokers[0].connections) - 1 <= REFUSED_SECONDS / RECONNECT_SECONDS
-        logbook.expect(WARNING)
-        yield consumer.close()
-
-
-@on_loop(100)
-def test_new_connection_sends_kafka_0_9_no_version_request(logbook):
-    with ScriptedBroker(versions=BEFORE_0_10) as broker:
-        broker.on("api_versions", Skip())
-        broker.topics = {"t": {0: 1}}
-        consumer = yield consumer_of(broker)
-        yield consumer.consume("t", timeout_ms=500)
-        connections, probes = len(broker.connections), len(broker.seen("api_versions"))
-        broker.on("fetch", Error(code_of("NOT_LEADER_OR_FOLLOWER")))
-        yield poll_for(consumer, REFUSED_SECONDS)
-        assert len(broker.connections) > connections
-        assert len(broker.seen("api_versions")) == probes > 0
         logbook.expect(WARNING)
         yield consumer.close()
 

@@ -10,7 +10,7 @@ from kiel.protocol.offset_fetch import OffsetFetchRequest, TopicRequest
 from tests.support.clients import GROUP, connected
 from tests.support.group_scripts import scripted_group
 from tests.support.loop import on_loop
-from tests.support.old_scripted import BEFORE_0_10, begin_starting, finish_starting
+from tests.support.old_scripted import KAFKA_0_8_2, begin_starting, finish_starting
 from tests.support.scripted import KAFKA_0_10, KAFKA_0_11, KAFKA_2_0, Error, HangUp
 from tests.support.waiting import until
 
@@ -42,9 +42,9 @@ def answered_while_starting(broker, fetch):
 
 @on_loop()
 def test_member_waits_for_a_restarted_coordinator_of_kafka_0_8():
-    with cluster_with_commit(BEFORE_0_10) as kafka:
+    with cluster_with_commit(KAFKA_0_8_2) as kafka:
         (broker,) = kafka.brokers
-        options = {"partitions": {"t": [0]}, "broker_version": "0.8.2"}
+        options = {"partitions": {"t": [0]}}
         consumer = yield connected(kiel.ManagedConsumer(kafka.addresses, GROUP, **options))
         yield consumer.wait_until_ready()
         consumer.cluster.disconnect(1, "offsets")

@@ -14,7 +14,7 @@ from tests.support.batches import batch
 from tests.support.clients import connected, consumer_of, member_of
 from tests.support.group_scripts import Bearing
 from tests.support.loop import on_loop
-from tests.support.old_scripted import BEFORE_0_10, begin_starting, finish_starting
+from tests.support.old_scripted import BEFORE_0_10, KAFKA_0_8_2, begin_starting, finish_starting
 from tests.support.scripted import KAFKA_0_10, KAFKA_2_0, Error, ScriptedCluster
 from tests.support.waiting import until
 
@@ -127,7 +127,7 @@ def test_new_group_that_meets_a_starting_broker_skips_only_old_partitions(topics
         (broker,) = kafka.brokers
         answer_segment_lookups(broker, old_segments)
         begin_starting(broker)
-        options = {"auto_offset_reset": "latest", "broker_version": "0.9", "metadata_max_age_ms": 1000}
+        options = {"auto_offset_reset": "latest", "metadata_max_age_ms": 1000}
         consumer = yield member_of(kafka, topics=topics, **options)
         kafka.topics = {"t": {0: 1}}
         kafka.put_messages("t", 0, [b"1"])
@@ -165,11 +165,11 @@ def test_record_that_waited_for_a_starting_broker_is_delivered(has_group, logboo
     logbook.allow("skips 1 records")
 
 
-@pytest.mark.parametrize("version, is_starting", [("0.8.2", False), ("0.9", True)])
+@pytest.mark.parametrize("versions, is_starting", [(KAFKA_0_8_2, False), (BEFORE_0_10, True)])
 @on_loop()
-def test_response_without_brokers_shows_an_empty_cluster_only_on_kafka_0_8(version, is_starting):
-    with ScriptedCluster(1, BEFORE_0_10) as kafka:
+def test_response_without_brokers_shows_an_empty_cluster_only_on_kafka_0_8(versions, is_starting):
+    with ScriptedCluster(1, versions) as kafka:
         begin_starting(kafka.brokers[0])
-        consumer = yield consumer_of(kafka, broker_version=version)
+        consumer = yield consumer_of(kafka)
         assert consumer.cluster.is_from_starting_broker == is_starting
         yield consumer.close()

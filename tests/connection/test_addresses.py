@@ -19,7 +19,8 @@ from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse
 from kiel.protocol.sasl_handshake import SaslHandshakeResponse
 from kiel.sasl import Plain
 from tests.support.loop import on_loop
-from tests.support.scripted import HangUp, Never, ScriptedBroker
+from tests.support.old_scripted import KAFKA_0_8_2
+from tests.support.scripted import Never, ScriptedBroker
 from tests.support.waiting import failure, until
 
 SETTINGS = connection.Settings(request_timeout=2.0, connect_timeout=2.0)
@@ -110,10 +111,7 @@ def test_connect_falls_back_to_ipv4_when_ipv6_handshake_stalls(monkeypatch):
 @pytest.mark.parametrize("is_unresponsive", [True, False])
 @on_loop()
 def test_kafka_0_8_broker_is_detected_after_first_address_fails(monkeypatch, refusing_address, is_unresponsive):
-    """An old broker closes the connection on ApiVersions, so the client probes it with another request."""
-    with ScriptedBroker() as broker:
-        broker.versions["metadata"] = (0, 0)
-        broker.on("api_versions", HangUp())
+    with ScriptedBroker(versions=KAFKA_0_8_2) as broker:
         if is_unresponsive:
             with FaultyPeer(False) as peer, resolving_to(monkeypatch, peer.address, broker.address):
                 opened = yield connect(broker, SETTINGS.replace(connect_timeout=4.0))

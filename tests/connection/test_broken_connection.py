@@ -1,20 +1,16 @@
 """A broken connection accepts no request, and leaves no timer on the event loop."""
 
 import gc
-import time
 import weakref
 
 import pytest
 from tornado import gen
-from tornado.ioloop import IOLoop
 
-from kiel import clock, connection
-from kiel.connection import handshake
 from tests.connection.test_handshake import connect, guarded
 from tests.support.connections import connected, metadata_request
 from tests.support.loop import on_loop
-from tests.support.scripted import Never, ScriptedBroker
-from tests.support.waiting import failure, until
+from tests.support.scripted import ScriptedBroker
+from tests.support.waiting import failure
 
 
 @pytest.mark.parametrize(
@@ -33,19 +29,6 @@ def test_request_fails_immediately_with_the_cause(send):
         opened.close()
         assert send(opened).exception() is opened.cause
         assert opened.pending == 0
-
-
-@on_loop()
-def test_close_together_with_the_api_versions_patience_timeout_leaves_no_request():
-    with ScriptedBroker() as broker:
-        broker.on("api_versions", Never())
-        opening = connection.Connection(broker.host, broker.port, connection.Settings())
-        failing = failure(opening.open(handshake.ask_versions, clock.now() + 10))
-        yield until(lambda: opening.pending)
-        IOLoop.current().call_later(handshake.PATIENCE_SECONDS, opening.close)
-        time.sleep(2 * handshake.PATIENCE_SECONDS)
-        assert (yield failing) is opening.cause
-        assert opening.pending == 0
 
 
 @on_loop()

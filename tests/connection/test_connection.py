@@ -19,7 +19,6 @@ from kiel.exc import (
     RequestTimeoutError,
     UnsupportedVersionError,
 )
-from kiel.protocol import releases
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.metadata import (
     MetadataRequest,
@@ -31,6 +30,7 @@ from kiel.protocol.metadata import (
 from kiel.protocol.produce import ProduceRequest, ProduceResponse
 from tests.support import scripted
 from tests.support.loop import on_loop
+from tests.support.old_scripted import KAFKA_0_8_2
 from tests.support.scripted import Body, Frame, HangUp, Late, Never, ScriptedBroker, Skip, WrongId
 from tests.support.waiting import failure, until
 
@@ -527,7 +527,7 @@ def test_one_hang_up_during_the_handshake_doesnt_mark_a_broker_as_old():
         broker.on("api_versions", [HangUp()])
         opened = yield connect(broker)
         assert opened.versions[InitProducerIdRequest.key] == scripted.KAFKA_4_4["init_producer_id"]
-        assert len(broker.connections) == 2
+        yield until(lambda: broker.open_connections == 1)
         opened.close()
 
 
@@ -535,6 +535,7 @@ def test_one_hang_up_during_the_handshake_doesnt_mark_a_broker_as_old():
 def test_a_broker_that_comes_up_while_it_is_asked_is_not_taken_for_an_old_one():
     with ScriptedBroker() as broker:
         broker.on("api_versions", [HangUp(), HangUp()])
+        assert not (yield failure(connect(broker))).permanent
         opened = yield connect(broker)
         assert opened.versions[InitProducerIdRequest.key] == scripted.KAFKA_4_4["init_producer_id"]
         assert broker.open_connections == 1
@@ -565,19 +566,6 @@ def test_a_broker_that_has_told_its_versions_is_never_taken_for_an_old_one():
 
 
 @on_loop()
-def test_a_broker_that_leaves_api_versions_out_is_known_by_its_next_answer():
-    with ScriptedBroker() as broker:
-        broker.topics = {"t": {0: 1}}
-        broker.versions["metadata"] = (0, 0)
-        broker.on("api_versions", Skip())
-        began = time.time()
-        opened = yield connect(broker, PATIENT)
-        assert time.time() - began < 1.5 and opened.versions == releases.KAFKA_0_9 and opened.pending == 0
-        assert named((yield opened.send(ask()))) == ["t"]
-        opened.close()
-
-
-@on_loop()
 def test_a_broker_that_is_late_with_api_versions_is_not_taken_for_an_old_one():
     with ScriptedBroker() as broker:
         broker.on("api_versions", [Late(0.8)])
@@ -588,30 +576,9 @@ def test_a_broker_that_is_late_with_api_versions_is_not_taken_for_an_old_one():
 
 
 @on_loop()
-def test_while_one_connection_to_a_very_old_broker_is_there_others_need_not_find_out_anew():
-    with ScriptedBroker() as broker:
-        broker.versions["metadata"] = (0, 0)
-        broker.on("api_versions", HangUp())
-        alive = set()
-        first = yield attempts.connect(broker.host, broker.port, SETTINGS, alive)
-        sockets = len(broker.connections)
-        second = yield attempts.connect(broker.host, broker.port, SETTINGS, alive)
-        assert second.versions == releases.KAFKA_0_8_2 and len(broker.connections) == sockets + 1
-        # After an upgrade it answers.
-        first.close()
-        second.close()
-        broker.on("api_versions", None)
-        third = yield attempts.connect(broker.host, broker.port, SETTINGS, alive)
-        assert InitProducerIdRequest.key in third.versions
-        third.close()
-
-
-@on_loop()
-def test_a_broker_that_hangs_up_on_api_versions_is_asked_something_older():
-    with ScriptedBroker() as broker:
+def test_old_broker_refuses_a_newer_api():
+    with ScriptedBroker(versions=KAFKA_0_8_2) as broker:
         broker.topics = {"t": {0: 1}}
-        broker.versions["metadata"] = (0, 0)
-        broker.on("api_versions", HangUp())
         opened = yield connect(broker)
         assert named((yield opened.send(ask()))) == ["t"]
         error = yield failure(opened.send(InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=0)))

@@ -6,18 +6,18 @@ from kiel import connection
 from kiel.connection import attempts
 from kiel.protocol.metadata import MetadataRequest
 from tests.support.loop import on_loop
-from tests.support.scripted import HangUp, ScriptedBroker, Skip
+from tests.support.old_scripted import BEFORE_0_10
+from tests.support.scripted import KAFKA_4_4, HangUp, ScriptedBroker
 from tests.support.waiting import failure
 
 SETTINGS = connection.Settings(request_timeout=5.0, connect_timeout=5.0)
 LIMIT = "other connections to this listener work, so check the broker's max.connections.per.ip"
 
 
-@pytest.mark.parametrize("api_versions", [None, Skip()], ids=["4.4", "0.9"])
+@pytest.mark.parametrize("versions", [KAFKA_4_4, BEFORE_0_10], ids=["4.4", "0.9"])
 @on_loop()
-def test_error_names_the_connection_limit(api_versions):
-    with ScriptedBroker() as broker:
-        broker.on("api_versions", api_versions)
+def test_error_names_the_connection_limit(versions):
+    with ScriptedBroker(versions=versions) as broker:
         opening = attempts.Attempts(SETTINGS)
         first = yield opening.connect(broker.host, broker.port)
         yield first.send(MetadataRequest(topics=[]))

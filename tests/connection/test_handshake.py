@@ -181,7 +181,6 @@ def test_a_mechanism_that_does_nothing():
 
 @on_loop()
 def test_a_broker_with_sasl_that_takes_its_time():
-    """To one without, another request follows ApiVersions; this one would hang up on it."""
     with guarded() as broker:
         broker.on("api_versions", [Late(0.8)])
         opened = yield connect(broker)

@@ -151,7 +151,7 @@ def test_failed_invoice_is_reported_and_retried_but_not_rejected(cluster, kiel_z
 def test_health_reports_a_network_cut(cluster, kiel_zookeeper, logbook):
     (broker,) = cluster.brokers
     relay = Relay(int(broker.rpartition(":")[2]))
-    through_relay = "broker_version=broker_version", "address_map=%r" % {broker: "127.0.0.1:%d" % relay.port}
+    through_relay = "fast_failover=True", "fast_failover=True, address_map=%r" % {broker: "127.0.0.1:%d" % relay.port}
     service = Service(cluster, kiel_zookeeper, through_relay, ("MAX_AGE_SECONDS = 10", "MAX_AGE_SECONDS = 1"))
     yield service.start()
     yield service.until_healthy()

@@ -49,8 +49,7 @@ class Terminal:
 
 def committed(broker, storage="kafka"):
     async def look_up():
-        version = "0.9" if broker.version == "0.9.0.1" else None
-        async with kiel.Admin(broker.bootstrap, broker_version=version, offset_storage=storage) as admin:
+        async with kiel.Admin(broker.bootstrap, offset_storage=storage) as admin:
             return (await admin.committed("billing", "orders")).get("orders", {})
 
     return asyncio.run(look_up())
@@ -60,7 +59,7 @@ def test_bad_record_is_skipped_and_replayed_on_kafka_0_9(tmp_path, zookeeper):
     with OldKafka("0.9.0.1", zookeeper.address) as broker:
         terminal = Terminal(tmp_path, broker, zookeeper)
         terminal.enter(CREATE_TOPICS)
-        terminal.enter("seq 0 1202 | kiel produce orders -p 2 -b localhost:9092 --broker-version 0.9")
+        terminal.enter("seq 0 1202 | kiel produce orders -p 2 -b localhost:9092")
         terminal.enter(SKIP_RECORD)
         assert committed(broker) == {2: 1201}
 
@@ -75,7 +74,7 @@ def test_recreated_topic_needs_a_reset(tmp_path, zookeeper, version, kept_in_kaf
     create = tool + "--create --partitions 1 --replication-factor 1"
     with OldKafka(version, zookeeper.address, {"delete.topic.enable": "true"}) as broker:
         terminal = Terminal(tmp_path, broker, zookeeper)
-        terminal.configure(CONFIG if version == "0.9.0.1" else CONFIG.replace("broker-version = 0.9", ""))
+        terminal.configure(CONFIG)
         terminal.enter(create + "; seq 3 | kiel produce orders")
         for storage in "kafka", "zookeeper":
             terminal.enter("kiel groups reset billing --offsets orders:0=3 --offset-storage " + storage)

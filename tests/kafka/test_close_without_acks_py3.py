@@ -14,25 +14,23 @@ RECORDS = 200
 
 
 @pytest.fixture(scope="module", params=["0.9.0.1", pytest.param("0.8.2.2", marks=pytest.mark.release), "4.4.0"])
-def broker(request):
-    """The broker, and the settings of its clients."""
+def server(request):
     if request.param == "4.4.0":
-        yield request.getfixturevalue("kafka"), {}
+        yield request.getfixturevalue("kafka")
         return
     with OldKafka(request.param, request.getfixturevalue("running_zookeeper").address + "/without-acks") as kafka:
-        yield kafka, {"broker_version": request.param}
+        yield kafka
 
 
 @pytest.mark.parametrize("ending", ["close", "end-of-run"])
-def test_job_stores_every_record(broker, ending):
-    kafka, settings = broker
+def test_job_stores_every_record(server, ending):
     topic = "without-acks-" + ending
-    if not isinstance(kafka, OldKafka):
-        kafka.create_topic(topic)
+    if not isinstance(server, OldKafka):
+        server.create_topic(topic)
     producers = []
 
     async def job():
-        producer = kiel.Producer(kafka.bootstrap, required_acks=0, **settings)
+        producer = kiel.Producer(server.bootstrap, required_acks=0)
         producers.append(producer)
         await producer.connect()
         for number in range(RECORDS):
@@ -42,7 +40,7 @@ def test_job_stores_every_record(broker, ending):
 
     async def stored():
         await producers.pop().close()
-        async with kiel.SingleConsumer(kafka.bootstrap, **settings) as consumer:
+        async with kiel.SingleConsumer(server.bootstrap) as consumer:
             return sum((await consumer.end_offsets(topic)).values())
 
     for number in range(1, JOBS + 1):

@@ -30,7 +30,7 @@ class Shell:
 
     def __init__(self, home, server, zookeeper, connect):
         self.group = uuid.uuid4().hex
-        self.client_options = {"brokers": server.bootstrap, "broker_version": server.version}
+        self.client_options = {"brokers": server.bootstrap}
         self._server = server
         self.zk_hosts = f"{zookeeper.address}/{self.group}"
         self.connect = connect
@@ -39,7 +39,7 @@ class Shell:
     def argv(self, *arguments):
         if "copy-offsets" in arguments:
             arguments += ("--zookeeper-connect", self.connect)
-        options = ["--zookeeper", self.zk_hosts, "--broker-version", self._server.version]
+        options = ["--zookeeper", self.zk_hosts]
         return commands.command_line(self._server, *arguments, *options)
 
     def run(self, *arguments, **variables):

@@ -38,7 +38,7 @@ def topics(kafka):
 
 @gen.coroutine
 def grouped_consumer(kafka, group, zookeeper, **options):
-    options.update(broker_version=kafka.version, zk_session_timeout_ms=LONG_SESSION_MS)
+    options.update(zk_session_timeout_ms=LONG_SESSION_MS)
     consumer = kiel.GroupedConsumer(kafka.bootstrap, group, zookeeper.address, **options)
     yield consumer.connect()
     raise gen.Return(consumer)
@@ -85,7 +85,7 @@ def test_group_leader_does_not_recreate_another_members_match(kafka, topics, log
     if kafka.version == "0.8.2.2":
         pytest.skip("ManagedConsumer requires Kafka 0.9")
     own, match = yield [topics.create("orders"), topics.create("audit")]
-    options = {"broker_version": kafka.version, "session_timeout_ms": REAL_SESSION_MS}
+    options = {"session_timeout_ms": REAL_SESSION_MS}
     leader = kiel.ManagedConsumer(kafka.bootstrap, own, [own], **options)
     follower = kiel.ManagedConsumer(kafka.bootstrap, own, re.compile(topics.prefix), **options)
     for member in leader, follower:
@@ -181,7 +181,7 @@ def test_loop_over_all_topics_survives_a_deletion(kafka, topics, running_zookeep
 @on_loop(180)
 def test_single_consumer_raises_for_a_deleted_match(kafka, topics):
     name = yield topics.create("views")
-    consumer = kiel.SingleConsumer(kafka.bootstrap, broker_version=kafka.version)
+    consumer = kiel.SingleConsumer(kafka.bootstrap)
     yield consumer.connect()
     consumer.subscribe(re.compile(name))
     yield until(consumer.consume_records, accept=lambda _: consumer.offsets.get(name))

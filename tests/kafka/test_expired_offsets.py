@@ -51,19 +51,18 @@ def values_until(consumer, topic, last):
 @on_loop(240)
 def test_only_the_expired_records_are_skipped(request, zookeeper, logbook, version):
     topic = "expired-offsets"
-    options = {"broker_version": "0.9"} if version == "0.9.0.1" else {}
 
     @gen.coroutine
     def members(name, **settings):
         """Return a ready member of each kind of group."""
-        settings.update(options, topics=[topic], auto_offset_reset="latest")
+        settings.update(topics=[topic], auto_offset_reset="latest")
         managed = yield member_of(broker, name + "-managed", **settings)
         grouped = yield grouped_member_of(broker, zookeeper, name + "-grouped", **settings)
         yield [managed.wait_until_ready(), grouped.wait_until_ready()]
         raise gen.Return([managed, grouped])
 
     with broker_of(request, version, topic) as broker:
-        producer = yield connected(kiel.Producer(broker.bootstrap, **options))
+        producer = yield connected(kiel.Producer(broker.bootstrap))
         yield producer.produce(topic, [0, PADDING])
         for consumer in (yield members("keeping", out_of_range_reset="nearest")) + (yield members("skipping")):
             assert consumer.position(topic, 0) == 1
@@ -73,7 +72,7 @@ def test_only_the_expired_records_are_skipped(request, zookeeper, logbook, versi
             yield producer.produce(topic, [number, PADDING])
         if version == "4.4.0":
             broker.delete_records(topic, 0, LOG_START)
-        reader = yield connected(kiel.SingleConsumer(broker.bootstrap, **options))
+        reader = yield connected(kiel.SingleConsumer(broker.bootstrap))
         yield until(lambda: reader.beginning_offsets(topic), accept={0: LOG_START}.__eq__)
 
         keeping = yield members("keeping", out_of_range_reset="nearest")

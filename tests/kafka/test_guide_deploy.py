@@ -171,7 +171,7 @@ def test_ten_deploys_on_kafka_0_9_beside_a_lag_monitor(zookeeper, record_propert
     @gen.coroutine
     def monitor():
         command = [sys.executable, "-m", "kiel", "groups", "lag", "orders", "--topic", "orders"]
-        command += ["-b", old.bootstrap[0], "--zookeeper", zookeeper.address, "--broker-version", "0.9"]
+        command += ["-b", old.bootstrap[0], "--zookeeper", zookeeper.address]
         yield until(lambda: len(deploy.members) > 3, 120, interval=1)
         while deploy.is_producing:
             yield [ioloop.IOLoop.current().run_in_executor(None, process.run, command), gen.sleep(2)]
@@ -179,8 +179,8 @@ def test_ten_deploys_on_kafka_0_9_beside_a_lag_monitor(zookeeper, record_propert
     with OldKafka("0.9.0.1", zookeeper.address, {"num.partitions": PARTITIONS}) as old:
         topics = ["orders", "first"]
         yield until(lambda: admin.topics_of(old.port, "orders").get("orders"))
-        settings = dict(GUIDE_SETTINGS, topics=topics, broker_version="0.9")
+        settings = dict(GUIDE_SETTINGS, topics=topics)
         deploy = Deploy(old.bootstrap[0], zookeeper.address, topics, settings)
-        producer = kiel.Producer(old.bootstrap, broker_version="0.9")
+        producer = kiel.Producer(old.bootstrap)
         figures, _ = yield [roll(deploy, producer, "orders", [cache.ROOT] * 22), monitor()]
     record_property("figures", "Ten deploys on Kafka 0.9: " + figures)

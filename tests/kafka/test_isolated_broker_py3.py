@@ -44,7 +44,6 @@ class Trial:
     def __init__(self, servers, zookeeper, stack):
         self.servers = servers
         self.is_old = servers.version == OLD
-        self.options = {"broker_version": "0.9"} if self.is_old else {}
         self.written = collections.defaultdict(dict)
         self.read = collections.defaultdict(list)
         self.topics = {}  # {reader: its topic}
@@ -54,7 +53,7 @@ class Trial:
         self._loops = []
 
     async def connect(self, kind, *arguments, brokers=None, **options):
-        client = kind(brokers or self.servers.bootstrap, *arguments, **self.options, **options)
+        client = kind(brokers or self.servers.bootstrap, *arguments, **options)
         return await self._stack.enter_async_context(client)
 
     async def group_at(self, broker_id, prefix):

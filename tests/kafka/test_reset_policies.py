@@ -30,8 +30,6 @@ RETENTION = {"log.segment.bytes": 10000, "log.retention.bytes": 5000, "log.reten
 class OldBroker(OldKafka):
     """Kafka 0.9, with the methods of KafkaServers that these tests use."""
 
-    client_options = {"broker_version": "0.9"}
-
     def __init__(self, zookeeper):
         config = dict(RETENTION, **{"num.partitions": 1, "delete.topic.enable": "true"})
         super(OldBroker, self).__init__("0.9.0.1", zookeeper.address, config)
@@ -64,8 +62,6 @@ class OldBroker(OldKafka):
 
 
 class NewBroker(KafkaServers):
-    client_options = {}
-
     @property
     def log_directory(self):
         return self._settings(1)["log.dirs"]
@@ -79,7 +75,7 @@ class NewBroker(KafkaServers):
 
 @gen.coroutine
 def write(broker, topic, values, key=None):
-    producer = yield connected(kiel.Producer(broker.bootstrap, **broker.client_options))
+    producer = yield connected(kiel.Producer(broker.bootstrap))
     for value in values:
         yield producer.produce(topic, value, key=key)
     yield producer.close()
@@ -106,7 +102,7 @@ def change_the_logs(broker, kept_bytes):
 
     yield write(broker, "retention", range(READ, WRITTEN), PADDING)
     broker.delete_records("retention", 0, LOG_START)
-    reader = yield consumer_of(broker, **broker.client_options)
+    reader = yield consumer_of(broker)
     yield until(lambda: reader.beginning_offsets("retention"), 120, accept={0: LOG_START}.__eq__)
     yield reader.close()
 
@@ -140,7 +136,7 @@ def received_after_reset(broker, consumers, topic):
 @on_loop(360)
 def test_policies_skip_and_repeat_as_documented(zookeeper, logbook, version):
     def member(policy):
-        options = dict(broker.client_options, topics=TOPICS, out_of_range_reset=policy)
+        options = dict(topics=TOPICS, out_of_range_reset=policy)
         return grouped_member_of(broker, zookeeper, "policy-%s-%s" % (policy, version), **options)
 
     with OldBroker(zookeeper) if version == "0.9.0.1" else NewBroker() as broker:
@@ -161,7 +157,7 @@ def test_policies_skip_and_repeat_as_documented(zookeeper, logbook, version):
         consumers = {}
         for policy in POLICIES:
             consumers["group", policy] = yield member(policy)
-            single = yield consumer_of(broker, out_of_range_reset=policy, **broker.client_options)
+            single = yield consumer_of(broker, out_of_range_reset=policy)
             for topic in TOPICS:
                 single.seek(topic, 0, READ)
             consumers["stored offset", policy] = single

@@ -237,7 +237,7 @@ def old_trial(tmpdir):
         with OldKafka("0.9.0.1", zookeeper.address, {"num.partitions": PARTITIONS}) as kafka:
             for topic in "orders", "invoices", "rejects":
                 admin.topics_of(kafka.port, topic)  # This creates it.
-            trial = Trial(kafka.bootstrap, zookeeper.address, str(tmpdir.join("orders.db")), "--broker-version=0.9")
+            trial = Trial(kafka.bootstrap, zookeeper.address, str(tmpdir.join("orders.db")))
             yield trial
             trial.close()
 

@@ -74,8 +74,7 @@ class Trial(object):
     @gen.coroutine
     def check_delivery(self, value):
         # Detecting Kafka 0.9 can stall the broker's other clients.
-        version = "0.9" if self.kafka.version.startswith("0.9") else None
-        producer = yield connected(kiel.Producer(self.kafka.bootstrap, broker_version=version))
+        producer = yield connected(kiel.Producer(self.kafka.bootstrap))
         yield producer.produce(self.own, value)
         yield producer.close()
         yield until(lambda: self._has_arrived(value), 120)
@@ -95,9 +94,6 @@ def trial(version, running_zookeeper, logbook):
             zookeeper.stop()
     logbook.allow("no broker could be reached")
     logbook.allow("its partitions are stalled")
-    if version.startswith("0.9"):
-        # The members have no broker_version, and one's ApiVersions request can make the broker drop another's request.
-        logbook.allow("received correlation id")
 
 
 @pytest.mark.soak

@@ -48,7 +48,7 @@ def restart_without_controller(kafka, zookeeper):
 @on_loop(500)
 def test_handover_skips_nothing_and_a_new_group_replays_nothing(version, servers, running_zookeeper):
     kafka, zookeeper = servers
-    common = {"broker_version": version, "client_id": "billing:8888"}
+    common = {"client_id": "billing:8888"}
 
     @gen.coroutine
     def member(group, **options):

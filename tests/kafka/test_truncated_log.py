@@ -35,11 +35,11 @@ def test_nearest_repeats_nothing_and_earliest_repeats_the_partition(zookeeper, t
     directory = str(tmpdir)
 
     def grouped(name, policy="nearest", **options):
-        options.update(topics=[TOPIC], broker_version="0.9", out_of_range_reset=policy)
+        options.update(topics=[TOPIC], out_of_range_reset=policy)
         return grouped_member_of(broker, zookeeper, "truncated-" + name, **options)
 
     def stopped_members():
-        managed = member_of(broker, "truncated-managed", [TOPIC], broker_version="0.9", out_of_range_reset="nearest")
+        managed = member_of(broker, "truncated-managed", [TOPIC], out_of_range_reset="nearest")
         return [managed, grouped("kafka"), grouped("znodes", offset_storage="zookeeper"), grouped("old", "earliest")]
 
     def values_of(consumer, count):
@@ -47,7 +47,7 @@ def test_nearest_repeats_nothing_and_earliest_repeats_the_partition(zookeeper, t
 
     @gen.coroutine
     def write(values):
-        producer = yield connected(kiel.Producer(broker.bootstrap, broker_version="0.9"))
+        producer = yield connected(kiel.Producer(broker.bootstrap))
         yield [producer.produce(TOPIC, value) for value in values]
         yield producer.close()
 

@@ -134,7 +134,7 @@ class Group(object):
 
     def set_first_offsets(self):
         """kiel 0.9.3 needs an offset for each partition. The page's commands set the last one, without a kiel.ini."""
-        options = " -b localhost:9092 --broker-version 0.9 --zookeeper localhost:2181 --offset-storage zookeeper --yes"
+        options = " -b localhost:9092 --zookeeper localhost:2181 --offset-storage zookeeper --yes"
         self.enter("kiel groups reset billing --offsets orders:0=0,1=0,2=0" + options)
         output = self.enter(blocks.shell(PAGE, "--to beginning"))
         assert re.search(r"billing +orders +3 +- ", output), output
@@ -148,7 +148,7 @@ class Group(object):
 
         @gen.coroutine
         def produce():
-            producer = kiel.Producer(self._broker.bootstrap, broker_version="0.9")
+            producer = kiel.Producer(self._broker.bootstrap)
             yield producer.connect()
             yield [producer.produce("orders", {"number": each}, partition=each % PARTITIONS) for each in numbers]
             yield producer.close()

@@ -117,20 +117,6 @@ def everything(kafka, topic, count, **options):
     raise gen.Return(found)
 
 
-@pytest.mark.parametrize("version", ["0.8.2", "0.9"])
-@on_loop(timeout=60)
-def test_broker_version_works_before_and_after_an_upgrade(kafka, version, logbook):
-    topic = "broker-version-" + version
-    values = [b"before", b"x" * 300000, b"after"]
-    producer = yield producer_of(kafka, serializer=bytes, broker_version=version)
-    for value in values:
-        yield producer.produce(topic, value, partition=0)
-    yield producer.close()
-    found = yield everything(kafka, topic, 3, broker_version=version, max_bytes=200000)
-    assert [record.value for record in found] == values
-    logbook.allow("remove broker_version")
-
-
 @on_loop(timeout=60)
 def test_the_doctor_knows_it(kafka):
     document, text = yield doctor(kafka.bootstrap)
@@ -245,8 +231,6 @@ def test_groups(kafka, running_zookeeper, note):
     def managed(number):
         protocols = (None, CooperativeStickyProtocol)
         options = dict(QUICK, session_timeout_ms=REAL_SESSION_MS, auto_offset_reset="earliest")
-        # On Kafka 0.9, one member's ApiVersions request can drop the other's JoinGroup.
-        options["broker_version"] = kafka.version
         if protocols[number]:
             options["membership_protocol"] = protocols[number]
         return ManagedConsumer(kafka.bootstrap, "managed-%d" % number, ["groups"], **options)

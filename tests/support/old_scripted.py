@@ -3,8 +3,10 @@
 from kiel.protocol.metadata import MetadataResponse, MetadataResponseTopic
 from tests.support.scripted import KAFKA_0_10, Error
 
-# Kafka 0.8.2 or 0.9, according to the client's broker_version
+# Kafka 0.9. An ApiVersions request to it fails the test.
 BEFORE_0_10 = dict(KAFKA_0_10, metadata=(0, 0), describe_groups=(0, 0))
+del BEFORE_0_10["api_versions"]
+KAFKA_0_8_2 = {api: versions for api, versions in BEFORE_0_10.items() if api != "join_group"}
 
 
 def _empty_metadata(call):

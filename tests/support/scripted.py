@@ -17,21 +17,20 @@ import collections
 import datetime
 import importlib
 import pkgutil
-import struct
 
 from tornado import gen, iostream
 from tornado.ioloop import IOLoop
 
 from kiel import protocol
-from kiel.connection.handshake import UNKNOWN_VERSION
+from kiel.connection.version_probe import FETCH_CLIENT_ID
 from kiel.protocol import records
 from kiel.protocol.fetch import FetchResponse
-from kiel.protocol.metadata import MetadataRequest
+from kiel.protocol.metadata import MetadataResponse
 from kiel.protocol.primitives import NO_UUID
 from kiel.protocol.schema import Request
 from kiel.testing import apis
 from kiel.testing.apis.produce import CLOSE_CONNECTION
-from kiel.testing.framing import Call, response_frame
+from kiel.testing.framing import Call, is_version_probe, response_frame
 from kiel.testing.port_reservation import reserve_port
 from kiel.testing.server import AcceptedConnection, BrokerServer
 from kiel.testing.state import batch_format
@@ -121,7 +120,6 @@ KAFKA_0_11 = {
     "sasl_handshake": (0, 0), "create_topics": (0, 2), "add_partitions_to_txn": (0, 0), "add_offsets_to_txn": (0, 0),
     "end_txn": (0, 0), "txn_offset_commit": (0, 0),
 }
-# 0.9 has the same, but for ApiVersions.
 KAFKA_0_10 = {
     "produce": (0, 2), "fetch": (0, 2), "offset": (0, 0), "metadata": (0, 1), "api_versions": (0, 0),
     "group_coordinator": (0, 0), "join_group": (0, 0), "sync_group": (0, 0), "heartbeat": (0, 0),
@@ -237,7 +235,7 @@ class ScriptedBroker(BrokerServer):
             cluster.brokers.append(self)
         super(ScriptedBroker, self).__init__(cluster, node_id, versions, host)
         self.throttle_ms, self.accounts, self._reservation = 0, None, None
-        self.connections, self.faults, self._seen = [], [], []
+        self.connections, self.faults, self.probes, self._seen = [], [], [], []
         self.most_waiting = collections.Counter()
         self._next, self._always = collections.defaultdict(collections.deque), {}
 
@@ -291,7 +289,8 @@ class ScriptedBroker(BrokerServer):
     def on(self, api, answer, times=None):
         """From now on, answer requests of `api` so; a list's answers once each, another `times` times, or for good.
 
-        The API "connect" is the moment at which a client has connected.
+        The API "connect" is the moment at which a client has connected. The API "version_probe" is the requests with
+        which kiel recognizes old brokers. Those are in ``probes``, and not in ``seen``.
         """
         if isinstance(answer, list):
             self._next[api].extend(answer)
@@ -311,6 +310,8 @@ class ScriptedBroker(BrokerServer):
 
     def usual(self, call, error=None):
         """What the broker answers unscripted: a response, or a Future of it."""
+        if call.api == "version_probe":
+            return self._answer_probe(call)
         told = self.accounts.answer(call) if self.accounts is not None else None
         if told is not None:
             answer, hangs_up = told
@@ -321,6 +322,16 @@ class ScriptedBroker(BrokerServer):
             group.remove(next(iter(group.members), None))
         response = HANDLERS[call.api](self, call, error or NO_ERROR)
         return None if response is CLOSE_CONNECTION else response
+
+    def _answer_probe(self, call):
+        """A broker without ApiVersions answers Metadata in version 0, and one without JoinGroup also Fetch."""
+        if call.body.api == "fetch":
+            version = 1 if "join_group" in self.versions else 0
+            return Body(b"".join(FetchResponse(responses=[]).pieces(version)))
+        if self.versions["metadata"][0] > 1 or self.accounts is not None:
+            return HangUp()
+        version = 1 if "api_versions" in self.versions else 0
+        return Body(b"".join(MetadataResponse(brokers=[], topics=[]).pieces(version)))
 
     def scripted(self, api):
         if self._next[api]:
@@ -347,22 +358,22 @@ class ScriptedConnection(AcceptedConnection):
             self.close()
 
     def receive(self, data):
-        if data[:4] == struct.pack(">hh", MetadataRequest.key, UNKNOWN_VERSION):
-            if self.broker.versions["metadata"] != (0, 0):
-                self.close()
-                raise iostream.StreamClosedError()
-            # Kafka 0.8 ignores the version.
-            data = data[:2] + b"\0\0" + data[4:]
         if self.broker.accounts is not None and self.broker.accounts.wants_token(self.number):
             call = Call("token", 0, data, IOLoop.current().time(), self.number, 0, None)
         else:
             call = super(ScriptedConnection, self).receive(data)
+        if is_version_probe(call) or call.client_id == FETCH_CLIENT_ID:
+            self.broker.probes.append(call)
+            return call._replace(api="version_probe")
         self.waiting[call.api] += 1
         self.broker.record(call, self.waiting[call.api])
         return call
 
     @gen.coroutine
     def respond(self, call):
+        if call.api == "version_probe":
+            yield self._give(self.broker.scripted(call.api), call)
+            return
         yield self._give(self.broker.scripted(call.api), call)
         self.waiting[call.api] -= 1
 

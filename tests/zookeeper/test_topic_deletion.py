@@ -71,7 +71,7 @@ def test_deletion_is_reported_if_an_old_broker_was_asked_while_it_deleted_the_to
     with ScriptedCluster(1, BEFORE_0_10) as cluster:
         cluster.topics = {"kept": {0: 1}, "orders": {0: 1}}
         (broker,) = cluster.brokers
-        options = dict(broker_version="0.9", zk_session_timeout_ms=LONG_SESSION_MS, max_wait_time=10)
+        options = dict(zk_session_timeout_ms=LONG_SESSION_MS, max_wait_time=10)
         member = yield connected(kiel.GroupedConsumer(cluster.addresses, "g", kiel_zookeeper.hosts, **options))
         yield member.consume("orders")
 
@@ -103,7 +103,7 @@ def test_new_match_that_a_lagging_broker_omits_does_not_count_as_deleted(kiel_zo
             return response
 
         broker.on("metadata", answer_during_creation)
-        options = dict(broker_version="0.9", zk_session_timeout_ms=LONG_SESSION_MS, max_wait_time=10)
+        options = dict(zk_session_timeout_ms=LONG_SESSION_MS, max_wait_time=10)
         options["topics"] = re.compile("kept|orders")
         member = yield connected(kiel.GroupedConsumer(cluster.addresses, "g", kiel_zookeeper.hosts, **options))
         yield member.consume("orders")
