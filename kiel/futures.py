@@ -50,6 +50,12 @@ def exc_info(error):
     return (type(error), error, getattr(error, "__traceback__", None))
 
 
+def exc_info_of(future):
+    # type: (Any) -> Any
+    """Return the ``exc_info`` of a failed Future. On Python 2, only the Future has the traceback."""
+    return future.exc_info() if six.PY2 else exc_info(future.exception())
+
+
 def resolved(result):
     """A Future that has its result already."""
     future = Future()

@@ -49,6 +49,13 @@ class FlushCounter(object):
         self.reduce(earlier, -count)
         self.reduce(generation, count)
 
+    def reset(self, total):
+        # type: (int) -> None
+        """Replace all counts without waking anyone, because the event loop has ended."""
+        self._flushed = {}
+        self._flushed_total = 0
+        self.unflushed = total
+
     def end_generation(self):
         # type: () -> int
         """Start a new generation, and return the one that has ended."""

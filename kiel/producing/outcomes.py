@@ -2,10 +2,14 @@
 import collections
 import sys
 
+from tornado.concurrent import future_set_exc_info
+from tornado.ioloop import IOLoop
+
 from kiel import clock, escaping, futures
 from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name, text_of
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.producing.flush_counter import FlushCounter
+from kiel.producing.unseen_failures import UnseenFailures
 
 log = escaping.logger(__name__)
 
@@ -23,29 +27,67 @@ if sys.version_info >= (3,):
 class Tally(object):
     """Stands in for the Futures of all records of one produce_many; no more are taken when it ``is_over``.
 
-    ``bell`` wakes the call.
+    ``bell`` wakes the reading. ``future`` is the call's, and None once it has ended. It ends in the same step as its
+    last record, so that a flush finds its failure.
     """
 
-    __slots__ = ("taken", "acknowledged", "failed", "error", "is_over", "is_cancelled", "bell")
+    __slots__ = ("future", "taken", "acknowledged", "failed", "error", "is_over", "bell", "_unseen", "_broken")
 
-    def __init__(self):
+    def __init__(self, future, unseen):
+        self.future, self._unseen = future, unseen
         self.taken = self.acknowledged = self.failed = 0
-        self.error, self.is_over, self.is_cancelled = None, False, False
+        self.error, self.is_over, self._broken = None, False, None
         self.bell = futures.Bell()
+        future.add_done_callback(self._stop_if_cancelled)
 
     def acknowledge(self, count):
         self.acknowledged += count
-        if self.acknowledged + self.failed == self.taken:
-            self.bell.ring()
+        if self.is_over:
+            self._end_if_finished()
 
-    def result_ended(self, future):
+    def fail(self, error, is_record_at_fault):
+        self.failed += 1
+        self.error = self.error or error
+        self.is_over = self.is_over or not is_record_at_fault
+        self.bell.ring()
+        if self.is_over:
+            self._end_if_finished()
+
+    def end_reading(self, reading):
+        """Take the Future of the reading, which may have the iterable's error."""
+        if reading.exception() is not None:
+            self._broken = futures.exc_info_of(reading)
+        self.is_over = True
+        self._end_if_finished()
+
+    def _stop_if_cancelled(self, future):
         if future.cancelled():
-            self.is_over = self.is_cancelled = True
+            self.is_over = True
             self.bell.ring()
+            self._end_if_finished()
+
+    def _end_if_finished(self):
+        if self.future is None or self.acknowledged + self.failed < self.taken:
+            return
+        future, self.future = self.future, None
+        if self._broken is not None:
+            error = self._broken[1]
+        elif self.error is not None:
+            error = self.error
+            error.acknowledged, error.failed = self.acknowledged, self.failed
+        else:
+            futures.resolve(future, self.acknowledged)
+            return
+        if not future.done():
+            future_set_exc_info(future, self._broken or futures.exc_info(error))
+            self._unseen.watch(future, error, max(1, self.failed))
+        elif self.failed:
+            self._unseen.add(self.error, self.failed)
 
 
 class Outcomes(object):
     """``unsent`` is the FlushCounter of the unfinished records. Its generations are the accumulator's.
+    ``unseen`` are the UnseenFailures.
 
     The functions in ``on_reported`` are called after each report, since buffer space may be free; ``on_failure`` is
     None, or a function that is called with the cause when some fail, and returns the one to report.
@@ -57,6 +99,7 @@ class Outcomes(object):
 
     def __init__(self, client, metadata, counts):
         self.unsent = FlushCounter()
+        self.unseen = UnseenFailures(lambda: client.loop or IOLoop.current())
         self.on_reported, self.on_failure = [], None
         self._client, self._metadata, self._counts = client, metadata, counts
         # {(partition's name, failure): (when it may be logged again, records since)}, the oldest first
@@ -171,15 +214,17 @@ class Outcomes(object):
             cause = self.on_failure(cause)
         for waiter in waiters:
             if waiter.__class__ is Tally:
-                waiter.failed += 1
-                waiter.error = waiter.error or ProduceError(topic, partition, cause, was_sent=were_sent)
-                waiter.is_over = waiter.is_over or not is_record_at_fault
-                waiter.bell.ring()
-            elif not waiter.done():
-                # One error each: a traceback grows on it wherever it is raised.
-                waiter.set_exception(ProduceError(topic, partition, cause, was_sent=were_sent))
-                # The failure is logged, so an unawaited Future need not log it again.
-                waiter.exception()
+                error = waiter.error or ProduceError(topic, partition, cause, was_sent=were_sent)
+                waiter.fail(error, is_record_at_fault)
+                continue
+            # One error each: a traceback grows on it wherever it is raised.
+            error = ProduceError(topic, partition, cause, was_sent=were_sent)
+            if waiter.cancelled():
+                self.unseen.add(error, 1)
+            else:
+                # A BlockingProducer's caller fails an invalid record's Future itself.
+                futures.reject(waiter, error)
+                self.unseen.watch(waiter, error)
 
     def report_all(self):
         """Report all remaining Outcomes immediately."""

@@ -12,8 +12,8 @@ from tornado.concurrent import Future
 
 from kiel import awaitable_results, clock, futures, serde_interface, settings
 from kiel.clients.record_serialization import from_json, serialized, to_json
+from kiel.clients.record_timestamps import copied_timestamp, record_timestamp
 from kiel.clients.serde_arguments import check_deserializer, check_serializer
-from kiel.clients.times import record_timestamp
 from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, SchemaError, UsageError
 from kiel.producing import partitioner
 from kiel.producing.produce_many import check_messages, with_first_checked
@@ -322,6 +322,9 @@ def _encode(topic, message, key, timestamp, headers, serializer, key_serializer)
     headers = serde_interface.without_id_header(
         serde_interface.without_id_header(headers, serializer, False), key_serializer, True
     )
+    if type(timestamp) is int and timestamp >= 0:
+        # A test may need any timestamp that another client could have stored.
+        timestamp = copied_timestamp(timestamp)
     try:
         if key is not None and key_serializer is not None:
             key = _serialize(key, key_serializer, topic, True)

@@ -7,6 +7,7 @@ from tornado import gen, locks
 
 import kiel
 from kiel import clock, escaping, futures, settings
+from kiel.clients.record_timestamps import copied_timestamp
 from kiel.exc import BrokerError, DeadlineError, ProduceError, RecordTooLargeError, UnsupportedVersionError, UsageError
 from kiel.protocol import errors
 from kiel.testing.cluster_helpers import POLL_SECONDS, ClusterHelpers
@@ -212,7 +213,7 @@ class KafkaStore(object):
                 self._producer = kiel.Producer(self._brokers, serializer=bytes)
             yield self._producer.connect()
             sent = [
-                self._producer.produce(topic, value, key, partition, timestamp, headers)
+                self._producer.produce(topic, value, key, partition, copied_timestamp(timestamp), headers)
                 for partition, rows in rows_by_partition.items()
                 for timestamp, key, value, headers in rows
             ]

@@ -120,7 +120,7 @@ def _close_at_exit() -> None:
         thread.begin_closing(EXIT_TIMEOUT_MS)
     for thread in threads:
         try:
-            thread.close(EXIT_TIMEOUT_MS)
+            thread.stop(EXIT_TIMEOUT_MS)
         except DeadlineError as error:
             errors.append(error)
     for each in errors:

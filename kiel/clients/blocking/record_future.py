@@ -33,6 +33,9 @@ class RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # gene
     interrupted its holder could not flush. Only ``wait()`` and ``as_completed()`` make it initialize the base class.
     """
 
+    # As in asyncio, reading the exception clears it; see producing/unseen_failures.py.
+    _log_traceback = True
+
     def __init__(self, owner: ProducerThread, topic: str) -> None:
         self.topic = topic
         self._owner = owner
@@ -55,12 +58,16 @@ class RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # gene
     def result(self, timeout: Optional[float] = None) -> RecordMetadata:
         outcome = self._wait(timeout)
         if isinstance(outcome, BaseException):
+            self._log_traceback = False
             raise reset_traceback(outcome)
         return outcome
 
     def exception(self, timeout: Optional[float] = None) -> Optional[BaseException]:
         outcome = self._wait(timeout)
-        return outcome if isinstance(outcome, BaseException) else None
+        if isinstance(outcome, BaseException):
+            self._log_traceback = False
+            return outcome
+        return None
 
     def _wait(self, timeout: Optional[float]) -> Union[RecordMetadata, BaseException]:
         if self._outcome is None:

@@ -11,6 +11,7 @@ from kiel import RecordMetadata
 from kiel.cli import error_rewriting
 from kiel.cli.commands.files.line_formats import Attributes, Records
 from kiel.clients.producer import Producer
+from kiel.clients.record_timestamps import copied_timestamp
 from kiel.exc import BrokerError, ProduceError, RecordTooLargeError, text_of
 
 T = TypeVar("T")
@@ -98,7 +99,7 @@ class RecordSender:
                 value,
                 key=key,
                 partition=partition if self._partition is None else self._partition,
-                timestamp=timestamp,
+                timestamp=copied_timestamp(timestamp),
                 headers=[*headers, *self._headers] or None,
             )
             for value, key, (partition, timestamp, headers, _, _) in zip(records.values[span], keys, attributes)
