@@ -12,21 +12,6 @@ from kiel.settings import describe
 log = escaping.logger(__name__)
 
 
-def record_timestamp(value):
-    """Return the milliseconds of a record's `timestamp` argument."""
-    if type(value) is int and 10 ** 10 <= value < 10 ** 14:
-        # From April 1970 to the year 5138
-        return value
-    result = milliseconds(value)
-    if result == 0:
-        # In librdkafka, 0 means the current time.
-        warn_of_mistake(
-            log, "timestamp %s is stored as 1 January 1970, so retention may delete the record within minutes; "
-            "pass None for the current time", value,
-        )
-    return result
-
-
 def is_time(value):
     """Whether it is a datetime or a timedelta. pandas.NaT is not: it is a datetime that differs from itself."""
     return isinstance(value, (datetime.datetime, datetime.timedelta)) and value == value

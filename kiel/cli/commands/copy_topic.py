@@ -17,6 +17,7 @@ from kiel.cli import options
 from kiel.cli.commands import command_runner, output, signals
 from kiel.cli.commands.records import offset_bounds, producer_options, target_topic
 from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, RangeReader, RangeResolver
+from kiel.clients.record_timestamps import copied_timestamp
 from kiel.clients.single import SingleConsumer
 from kiel.exc import DeadlineError, KielError, ProduceError, UncertainError, UsageError
 from kiel.futures import shielded
@@ -248,8 +249,7 @@ class CopyTopicCommand:
             self._producer.produce(
                 self._target,
                 each.value,
-                # A record without a timestamp gets the current time.
-                timestamp=each.timestamp if each.timestamp >= 0 else None,
+                timestamp=copied_timestamp(each.timestamp),
                 key=each.key,
                 headers=each.headers or None,
                 partition=each.partition if self._keeps_partitions else None,
