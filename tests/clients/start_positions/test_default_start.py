@@ -4,6 +4,7 @@ import pytest
 from tornado import gen
 
 import kiel
+from kiel import properties
 from tests.support.clients import connected
 from tests.support.loop import on_loop
 from tests.support.waiting import until
@@ -152,3 +153,16 @@ def test_single_consumer_starts_at_the_end_unless_it_is_told_earliest(cluster, w
     cluster.produce("orders", 3, partition=0)
     assert values + (yield read_through(consumer, 3)) == expected
     yield consumer.close()
+
+
+@pytest.mark.parametrize("client", [kiel.SingleConsumer, kiel.ManagedConsumer])
+@pytest.mark.parametrize("value, policy", [("smallest", "earliest"), ("largest", "latest"), ("error", "none")])
+def test_property_accepts_librdkafkas_values(tmp_path, client, value, policy):
+    path = tmp_path / "client.properties"
+    path.write_bytes(("bootstrap.servers=localhost\nauto.offset.reset=%s\n" % value).encode())
+    assert properties.load(str(path), client)["auto_offset_reset"] == policy
+
+
+def test_group_refuses_none_as_its_policy():
+    with pytest.raises(kiel.ConfigurationError, match="auto_offset_reset must be one of"):
+        kiel.ManagedConsumer("localhost", "billing", ["orders"], auto_offset_reset=None)
