@@ -74,7 +74,6 @@ def serve(options):
         [options.topic],
         membership_protocol=kiel.CooperativeStickyProtocol,
         deserializer=escape.to_unicode,
-        auto_offset_reset="earliest",
         session_timeout_ms=options.session_timeout_ms,
         heartbeat_interval_ms=options.session_timeout_ms // 10,
         connect_in_background=True,

@@ -82,7 +82,6 @@ def work(options):
         partition_allocator=by_weight,
         client_id="weight-%d" % options.weight,
         deserializer=escape.native_str,
-        auto_offset_reset="earliest",
         pre_rebalance_callback=tell_given_up,
         post_rebalance_callback=tell_share,
     )

@@ -331,7 +331,7 @@ LISTINGS = [
     Listing(
         "upgrading",
         [
-            ("docs/upgrading.rst", "offset_storage="),
+            ("docs/upgrading.rst", "kiel.GroupedConsumer("),
             UPGRADED_HANDLER,
             ("docs/upgrading.rst", "def consume_orders"),
             ("docs/upgrading.rst", "run_sync"),

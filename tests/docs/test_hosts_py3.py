@@ -110,7 +110,7 @@ class Host:
         return self._call(kiel.SingleConsumer, read)
 
     def wait_until_consuming(self, values):
-        """The group starts at "latest", and commits that offset first."""
+        """The group commits its start position first."""
         start = self.wait_for(lambda: self.committed() is not None and [self.committed()])[0]
         self.produce(values)
         self.wait_for(lambda: self.committed() == start + len(values))

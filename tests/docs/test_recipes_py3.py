@@ -20,7 +20,7 @@ FILES = blocks.files("docs/recipes.rst")
 
 def setting(text):
     """Return the replacement that adds a setting to a recipe's ManagedConsumer."""
-    return '"earliest"', '"earliest", ' + text
+    return "kiel.ManagedConsumer(", "__import__('functools').partial(kiel.ManagedConsumer, %s)(" % text
 
 
 def recipe(name, *replacements):
@@ -208,7 +208,7 @@ def test_job_ends_if_its_last_records_fail_but_waits_for_an_outage(kafka, start,
 
 
 def test_read_committed_job_stops_before_an_open_transaction(kafka, start, name):
-    changes = [('"orders"', repr(name)), ('"export"', repr(name)), setting("isolation_level='read_committed'")]
+    changes = [('"orders"', repr(name)), ('"export"', repr(name))]
 
     async def scenario():
         await create_topics(kafka.bootstrap, name, 2)

@@ -47,8 +47,8 @@ def test_java_or_librdkafka_name_suggests_the_kiel_name(module_name, class_name)
 
 
 @pytest.mark.parametrize("client_class", CLIENTS[1:3])
-def test_group_consumers_default_to_latest(client_class):
-    assert inspect.signature(client_class).parameters["auto_offset_reset"].default == "latest"
+def test_group_consumers_default_to_earliest(client_class):
+    assert inspect.signature(client_class).parameters["auto_offset_reset"].default == "earliest"
 
 
 @pytest.mark.parametrize("client_class", CLIENTS[1:3])
