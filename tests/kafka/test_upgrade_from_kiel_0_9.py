@@ -181,7 +181,8 @@ class Group(object):
             os.kill(member.pid, signal.SIGTERM)
         block_until(lambda: not any(member.running for member in members), 120, describe=self._logs)
         for member in members:
-            assert (member.stop(), member.log()) == (0, "")
+            assert member.stop() == 0
+            assert [line for line in member.log().splitlines() if "had offsets only in ZooKeeper" not in line] == []
         assert self.count_repeated() == 0
 
     def stop_with_backlog(self, members):
@@ -241,12 +242,14 @@ def test_upgrade_and_rollback_handle_each_record_once(group, kiel_0_9, record_pr
     first, second = group.start(cache.ROOT, program)
     group.stop([first])
     group.stop_with_backlog([second] + group.start(cache.ROOT, program, count=1))
+    group.copy_offsets(copy_back)
     group.drain(group.start(kiel_0_9, OLD_PROGRAM))
 
-    # The upgrade again, the move to Kafka, and the rollback from there
-    group.stop_with_backlog(group.start(cache.ROOT, program))
+    # An upgrade that keeps the offsets in ZooKeeper, their move to Kafka, and the rollback from there
+    in_zookeeper = replaced(program, "topics=", 'offset_storage="zookeeper", topics=')
+    group.stop_with_backlog(group.start(cache.ROOT, in_zookeeper))
     group.copy_offsets(move_to_kafka)
-    group.stop_with_backlog(group.start(cache.ROOT, replaced(program, r" *offset_storage=.*\n", "")))
+    group.stop_with_backlog(group.start(cache.ROOT, program))
     group.copy_offsets(copy_back)
     group.drain(group.start(kiel_0_9, OLD_PROGRAM))
 
