@@ -44,6 +44,8 @@ NEVER_REACHED_SECONDS = 3.0
 
 # A connection that may lead to the wrong broker is replaced at most this often.
 RECONNECT_SECONDS = 5.0
+# Its replacement checks this often whether it has become idle.
+IDLE_CHECK_SECONDS = 0.01
 
 # A request that is repeated within this time goes to another broker.
 RECENT_SECONDS = 10.0
@@ -72,6 +74,7 @@ class ConnectionPool(object):
         self._connections = {}  # type: Dict[Tuple[int, Lane], Connection]
         self._opening = {}  # type: Dict[Tuple[int, Lane], Future[Connection]]
         self._connecting = {}  # type: Dict[Tuple[int, Lane], Broker]  # those of `_opening` that are past their backoff
+        self._replacing = {}  # type: Dict[Tuple[int, Lane], Future[None]]  # an attempt, and the pause after it
         self._silence = SilenceMonitor(self._monitored_connections)
         self._reach = ReconnectBackoff(reconnect_delay)
         self._turns = collections.defaultdict(BrokerRotation)  # type: Dict[str, BrokerRotation]
@@ -173,14 +176,36 @@ class ConnectionPool(object):
     def note_misrouted(self, broker_id, lane):
         # type: (int, Lane) -> None
         """The lane's connection may lead to another broker. Replace it, so that the name is resolved again."""
-        found = self._connections.get((broker_id, lane))
-        if found is None or not _is_idle(found) or clock.now() < found.since["resolving"] + RECONNECT_SECONDS:
+        key = broker_id, lane
+        found = self._connections.get(key)
+        if found is None or not _is_idle(found) or key in self._replacing:
             return
-        del self._connections[broker_id, lane]
-        # The new attempt starts first, and takes an old broker's versions from the open connection. Otherwise it would
-        # send ApiVersions, after which Kafka 0.9 drops other clients' requests.
-        self.connection(broker_id, lane)
-        found.close()
+        if clock.now() >= found.since["resolving"] + RECONNECT_SECONDS:
+            self._replacing[key] = self._replace(broker_id, lane, found)
+            self._replacing[key].add_done_callback(lambda _: self._replacement_ended(key))
+
+    def _replacement_ended(self, key):
+        # type: (Tuple[int, Lane]) -> None
+        del self._replacing[key]
+
+    @gen.coroutine
+    def _replace(self, broker_id, lane, old):
+        # type: (int, Lane, Connection) -> Any
+        """Keep `old` until a new connection is ready. It may be right, and outlast its credentials or its DNS name."""
+        try:
+            opened = yield self._attempts.connect(old.host, old.port)
+        except KielError as error:
+            log.debug("broker %d: cannot replace the connection: %s", broker_id, error)
+            yield self._sleep(RECONNECT_SECONDS)
+            return
+        deadline = clock.now() + RECONNECT_SECONDS
+        while old.cause is None and clock.now() < deadline:
+            if opened.cause is None and _is_idle(old):
+                self._keep(broker_id, lane, opened)
+                old.close()
+                return
+            yield self._sleep(IDLE_CHECK_SECONDS)
+        opened.close()
 
     def _opened(self, key):
         # type: (Tuple[int, Lane]) -> None

@@ -6,12 +6,16 @@ from tornado import gen
 from kiel import Producer
 from kiel.cluster.connection_pool import RECONNECT_SECONDS
 from kiel.exc import KielError
+from kiel.sasl import Plain
+from tests.support.accounts import Accounts
 from tests.support.batches import batch
 from tests.support.clients import connected, consumer_of, member_of
+from tests.support.connections import metadata_request
 from tests.support.consuming import gathered
 from tests.support.error_codes import code_of
 from tests.support.loop import on_loop
-from tests.support.scripted import Error, Late, ScriptedCluster
+from tests.support.scripted import Error, HangUp, Late, Never, ScriptedBroker, ScriptedCluster
+from tests.support.secrets import PASSWORD
 from tests.support.waiting import until
 
 WARNING = "DNS or a proxy does not lead that address to another broker"
@@ -108,6 +112,55 @@ def test_lasting_refusal_reconnects_at_a_limited_rate(logbook):
         assert 2 <= len(kafka.brokers[0].connections) - 1 <= REFUSED_SECONDS / RECONNECT_SECONDS
         logbook.expect(WARNING)
         yield consumer.close()
+
+
+def revoke_password(broker):
+    broker.accounts.passwords.clear()
+
+
+def refuse_connections(broker):
+    broker.on("connect", HangUp())
+
+
+def ignore_connections(broker):
+    broker.on("connect", Never())
+
+
+@pytest.mark.parametrize("obstacle", [revoke_password, refuse_connections, ignore_connections])
+@on_loop(100)
+def test_working_connection_stays_if_its_replacement_fails(obstacle, logbook):
+    with ScriptedBroker() as broker:
+        broker.topics = {"t": {0: 1}}
+        broker.accounts = Accounts({"clerk": PASSWORD})
+        producer = yield connected(Producer(broker.address, sasl=Plain("clerk", PASSWORD)))
+        yield producer.produce("t", 0)
+        obstacle(broker)
+        broker.on("produce", Error(code_of("NOT_LEADER_OR_FOLLOWER")))
+        producing = producer.produce("t", 1)
+        yield gen.sleep(REFUSED_SECONDS)
+        broker.on("produce", None)
+        assert (yield producing).offset == 1
+        assert {call.connection for call in broker.seen("produce")} == {1}
+        # Each attempt repeats its handshake once after a disconnect.
+        assert 1 <= len(broker.connections) - 1 <= 2 * REFUSED_SECONDS / RECONNECT_SECONDS
+        yield producer.close()
+        yield until(lambda: broker.open_connections == 0, 1)
+        logbook.expect(WARNING)
+
+
+@on_loop(100)
+def test_replacement_waits_for_a_request_in_flight():
+    with ScriptedBroker() as broker:
+        producer = yield connected(Producer(broker.address))
+        old = producer.cluster.connected(1)
+        yield gen.sleep(RECONNECT_SECONDS)
+        broker.on("metadata", [Late(1)])
+        producer.cluster.note_misrouted(1, None)
+        yield old.send(metadata_request())
+        yield until(lambda: old.cause, 1)
+        assert producer.cluster.connected(1).state == "ready"
+        assert len(broker.connections) == 2
+        yield producer.close()
 
 
 def delete_topic(kafka):
