@@ -65,12 +65,13 @@ def test_load_and_catch_up_wait_behind_an_open_transaction(cluster):
     run(main())
 
 
-def test_table_behind_an_open_transaction_is_stale(cluster):
+def test_table_behind_an_open_transaction_is_stale_but_does_not_reload(cluster):
     async def main():
-        async with kiel.Table(cluster.brokers, "events") as table:
+        cluster.create_topic("flags", configs={"cleanup.policy": "compact", "delete.retention.ms": "5000"})
+        async with kiel.Table(cluster.brokers, "flags") as table:
             async with kiel.Producer(cluster.brokers, transactional_id="id") as producer, producer.transaction():
-                await producer.produce("events", 1, key="inside")
-                await until(lambda: table.health()["stale_ms"] > 5000)
+                await producer.produce("flags", 1, key="inside")
+                await until(lambda: table.health()["stale_ms"] > 8000, 15)
                 assert table.health()["error"] == "open transactions block partition 0 at offset 0"
             await until(lambda: table.health()["stale_ms"] < 2000)
             assert (table, table.health()["error"]) == ({"inside": 1}, None)
