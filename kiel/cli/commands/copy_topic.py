@@ -175,7 +175,6 @@ class CopyTopicCommand:
         if self._source == self._target and len(ids) == 1 and None not in ids:
             raise _same_topic_error(self._source)
         # The target must exist: an auto-created topic would get the default partition count.
-        self._producer.cluster.auto_create = False
         try:
             existing = await offset_bounds.partitions_of(self._producer, self._target)
         except UsageError:

@@ -142,7 +142,9 @@ async def partitions_of(
     """Return the `requested` partitions, or all by default. Raise UsageError for an unknown topic or partition.
 
     A read that `is_bounded` asks a second broker, because an isolated one does not know of added partitions.
+    From this call on, the client creates no topic: not a mistyped one, and not one that is deleted later.
     """
+    client.cluster.forbid_topic_creation()
     try:
         existing = sorted(await client.cluster.topic(topic, UNKNOWN_TOPIC_MS))
         if is_bounded:

@@ -153,6 +153,7 @@ class RangeResolver(OffsetLookup):
             max_wait_time=BOUNDED_WAIT_MS,
             **self._consumer_settings,
         ) as consumer:
+            consumer.cluster.forbid_topic_creation()
             reader = await window.open(consumer, self._topic)
             while not reader.is_finished:
                 for record in await reader.records():
