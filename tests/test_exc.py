@@ -19,6 +19,7 @@ SAMPLE_ARGUMENTS = {
     "buffer_bytes": 1000,
     "unsent_count": 2,
     "failures": 5,
+    "count": 2,
     "cause": ValueError(six.u("\xe4")),
     "results": {"t": exc.KielError(six.u("\xe4")), ("t", 0): None},
 }

@@ -164,7 +164,7 @@ def test_error_of_a_logging_handler_is_printed_and_later_records_are_logged(clus
 
     with handling(emit, "kiel"), kiel.BlockingProducer(cluster.brokers) as producer:
         for topic in "first", "second":
-            producer.produce(topic, object())
+            assert producer.produce(topic, object()).exception()
     assert len(lines) == 2 and capsys.readouterr().err.count("ValueError: disk full") == 2
     logbook.allow("cannot be sent")
 

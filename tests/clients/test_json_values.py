@@ -191,8 +191,14 @@ def test_message_can_be_serialized_after_a_failed_attempt():
     assert to_json(message) == b'{"a": [1]}'
 
 
+@pytest.mark.parametrize("key, name", [(1, "1"), (2.5, "2.5"), (True, "true"), (None, "null")])
+def test_keys_that_become_the_same_name_are_refused(key, name):
+    with pytest.raises(ValueError, match="same name"):
+        to_json([{"nested": {key: "one", name: "other"}}])
+
+
 def dumped(message):
-    return json.dumps(message, sort_keys=True).encode("ascii")
+    return json.dumps(message, sort_keys=True, allow_nan=False).encode("ascii")
 
 
 @pytest.mark.slow

@@ -66,8 +66,8 @@ def test_a_record_is_acknowledged_where_it_is():
 def test_key_headers_and_null_go_along():
     with one_topic() as cluster:
         producer = yield connected(cluster, serializer=json.dumps)
-        yield producer.produce("t", None, key=u"k\u00fc", timestamp=7, headers={u"h": u"\u00fc"})
-        assert record_of(cluster) == (7, u"k\u00fc".encode("utf-8"), None, [(u"h", u"\u00fc".encode("utf-8"))])
+        yield producer.produce("t", None, key=u"k\u00fc", timestamp=10**12, headers={u"h": u"\u00fc"})
+        assert record_of(cluster) == (10**12, u"k\u00fc".encode("utf-8"), None, [(u"h", u"\u00fc".encode("utf-8"))])
         yield producer.close()
 
 
@@ -76,8 +76,8 @@ def test_key_headers_and_null_go_along():
 def test_headers_may_come_again(headers):
     with one_topic() as cluster:
         producer = yield connected(cluster)
-        yield producer.produce("t", u"text", key=bytearray(b"k"), timestamp=1, headers=headers)
-        assert record_of(cluster) == (1, b"k", b"text", [(u"a", b"1"), (u"a", None)])
+        yield producer.produce("t", u"text", key=bytearray(b"k"), timestamp=10**12, headers=headers)
+        assert record_of(cluster) == (10**12, b"k", b"text", [(u"a", b"1"), (u"a", None)])
         yield producer.close()
 
 
@@ -611,7 +611,8 @@ def test_a_failure_that_nobody_looks_at_is_logged_once_a_batch(logbook):
         cluster.brokers[0].on("produce", [Error(TOPIC_REFUSED)])
         for _ in range(50):
             producer.produce("t", b"x")
-        yield producer.flush()
+        with pytest.raises(exc.RecordsLostError):
+            yield producer.flush()
         gc.collect()
         (line,) = logbook.expect("TOPIC_AUTHORIZATION_FAILED")
         assert "50 records" in line and "t[0]" in line
@@ -1031,7 +1032,7 @@ def test_text_may_be_given_where_bytes_are_left_as_they_are():
 def test_a_timestamp_that_can_not_be_fails_by_itself(logbook):
     with one_topic() as cluster:
         producer = yield connected(cluster, linger_ms=50)
-        futures = [producer.produce("t", b"x", timestamp=timestamp) for timestamp in (1, 2**70, 2)]
+        futures = [producer.produce("t", b"x", timestamp=timestamp) for timestamp in (10**12, 2**70, 10**12)]
         assert isinstance((yield failure(futures[1])).cause, exc.ConfigurationError)
         assert [(yield futures[0]).offset, (yield futures[2]).offset] == [0, 1]
         logbook.expect("timestamp")

@@ -200,7 +200,8 @@ def test_each_block_uses_up_to_a_tenth_of_the_timeout_during_an_outage(blocked, 
             time.sleep(blocked * TIMEOUT)
         assert expected <= (clock.now() - produced_at) / TIMEOUT < expected + 3 * blocked
         assert isinstance(oldest.exception().cause, exc.DeadlineError)
-        yield producer.close()
+        with pytest.raises(exc.RecordsLostError):
+            yield producer.close()
 
 
 @on_loop(timeout=30)

@@ -200,7 +200,7 @@ def test_a_batch_in_flight_is_given_up_in_time_too(logbook):
         cluster.brokers[0].on("produce", [Late(0.3, HangUp()), Late(0.35)])
         error = yield failure(producer.produce("t", b"0"))
         assert isinstance(error.cause, exc.DeadlineError)
-        assert (yield producer.produce("t", b"1", timestamp=5)).offset == 1
+        assert (yield producer.produce("t", b"1", timestamp=10**12)).offset == 1
         assert [each[2:] for each in numbers_in(cluster.log("t"))] == [(0, 1), (1, 1)]
         logbook.expect("t[0]")
         yield producer.close()
@@ -301,11 +301,11 @@ def test_records_are_written_anew_for_an_older_leader_and_only_what_it_cannot_ha
         cluster.brokers[1].versions = dict(KAFKA_0_10)
         producer = yield connected(cluster.brokers[0])
         headers = {3: {"a": b"b"}}
-        futures = [producer.produce("t", b"%d" % n, timestamp=1000 + n, headers=headers.get(n)) for n in range(6)]
+        futures = [producer.produce("t", b"%d" % n, timestamp=10**12 + n, headers=headers.get(n)) for n in range(6)]
         error = yield failure(futures.pop(3))
         assert isinstance(error.cause, exc.UnsupportedVersionError) and "Kafka 0.11" in str(error)
         found = yield futures
-        assert [each.timestamp for each in found] == [1000, 1001, 1002, 1004, 1005]
+        assert [each.timestamp - 10**12 for each in found] == [0, 1, 2, 4, 5]
         assert values_in(cluster.log("t")) == [b"0", b"1", b"2", b"4", b"5"]
         assert magics_in(cluster.log("t")) == {1}
         logbook.expect("t[0]")

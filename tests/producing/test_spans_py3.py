@@ -139,6 +139,20 @@ def test_produce_many_adds_no_span_or_headers(brokers, spans):
     asyncio.run(scenario())
 
 
+def test_span_does_not_hide_a_discarded_failure(spans, logbook):
+    async def scenario():
+        with ScriptedCluster() as cluster:
+            async with kiel.Producer(cluster.addresses) as producer:
+                with spans.tracer.start_as_current_span("request"):
+                    producer.produce("t", "x" * 9000000)
+                with pytest.raises(kiel.RecordsLostError):
+                    await producer.flush()
+
+    asyncio.run(scenario())
+    assert spans.named("send t")[0].attributes["error.type"] == "RecordTooLargeError"
+    logbook.expect("cannot be sent")
+
+
 def test_span_records_error_type_of_failed_record(spans, logbook):
     async def scenario():
         with ScriptedCluster() as cluster:
@@ -153,7 +167,8 @@ def test_span_records_error_type_of_failed_record(spans, logbook):
                         await producer.produce("t", "x" * 9000000)
                     future = producer.produce("t", 1)
                     future.cancel()
-                    await asyncio.sleep(0)
+                    with pytest.raises(kiel.RecordsLostError):
+                        await producer.flush()
         rejected, too_large, cancelled = spans.named("send t")
         assert rejected.attributes["error.type"] == "INVALID_REQUIRED_ACKS"
         assert rejected.attributes["messaging.destination.partition.id"] == "0"

@@ -237,7 +237,8 @@ def test_failed_records_end_every_wait(cluster, logbook, cause):
         elif cause == "close":
             with pytest.raises(exc.DeadlineError):
                 yield producer.close(10)
-        yield flushes
+        for error in (yield [failure(each) for each in flushes]):
+            assert isinstance(error, exc.RecordsLostError)
         for each in calls:
             with pytest.raises((exc.ProduceError, exc.ClosedError)):
                 yield each

@@ -229,7 +229,7 @@ def test_use_from_another_thread_raises_but_close_succeeds(cluster, create_clien
         thread.join(60)
 
 
-def test_close_warns_about_records_left_on_closed_event_loop(cluster, logbook):
+def test_close_reports_records_left_on_closed_event_loop(cluster, logbook):
     producer = Producer(cluster.brokers, linger_ms=10000)
 
     async def main():
@@ -238,7 +238,8 @@ def test_close_warns_about_records_left_on_closed_event_loop(cluster, logbook):
         producer.produce("events", 2)
 
     async def later():
-        await producer.close()
+        with pytest.raises(exc.RecordsLostError, match="at least 2 records"):
+            await producer.close()
 
     # asyncio.run() would flush the records.
     loop = asyncio.new_event_loop()
@@ -275,19 +276,11 @@ def run_without_close(cluster, *arguments):
     return result.stdout
 
 
-@pytest.mark.parametrize("arguments", [[], ["flush"], ["flush", "tornado"]])
+@pytest.mark.parametrize("arguments", [[], ["flush"], ["tornado"]])
 @pytest.mark.real_time
 def test_program_that_exits_without_close_delivers_its_records(cluster, arguments):
     assert run_without_close(cluster, *arguments) == ""
     assert len(cluster.values("events")) == 10
-
-
-@pytest.mark.real_time
-def test_run_sync_exit_without_flush_warns_about_lost_records(cluster):
-    # Tornado 5 configures logging when its loop starts.
-    prefix = "WARNING:kiel.clients.producer:" if tornado.version_info < (6,) else ""
-    assert run_without_close(cluster, "tornado").startswith(prefix + "10 unacknowledged records may be lost")
-    assert cluster.values("events") == []
 
 
 @pytest.mark.slow

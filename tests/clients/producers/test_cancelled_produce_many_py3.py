@@ -3,6 +3,8 @@
 import asyncio
 import itertools
 
+import pytest
+
 import kiel
 
 
@@ -15,6 +17,8 @@ def test_cancellation_just_before_the_failure_logs_no_exception(kiel_cluster, ca
                 for _ in range(iterations):
                     await asyncio.sleep(0)
                 if not result.cancel():
+                    with pytest.raises(kiel.RecordsLostError):
+                        await producer.flush()
                     return iterations, result.exception()
 
     kiel_cluster.create_topic("orders")

@@ -31,11 +31,13 @@ def test_blocking_producer_creates_no_topic(cluster, logbook):
 
 
 @on_loop()
-def test_broker_that_ignores_the_setting_causes_a_warning(cluster, logbook):
+def test_broker_before_0_11_creates_no_topic(cluster, logbook):
     cluster.set_api_versions("metadata", 0, 3)
-    producer = yield connected(kiel.Producer(cluster.brokers, allow_auto_create_topics=False))
+    producer = yield connected(kiel.Producer(cluster.brokers, allow_auto_create_topics=False, delivery_timeout_ms=2000))
+    assert isinstance((yield failure(producer.produce("evnets", 1))).cause, kiel.UnknownTopicError)
+    assert (yield producer.produce("events", 1)).offset == 0
     yield producer.close()
-    logbook.expect("may still create topics")
+    logbook.expect("evnets")
 
 
 def test_string_is_refused():
