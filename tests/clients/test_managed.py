@@ -66,15 +66,17 @@ def test_what_is_acknowledged_is_committed_and_nothing_else(cluster, writer):
     consumer = yield member_of(cluster, "group", ["events"], **SHORT)
     assert (yield handled(consumer, "events", 3)) == [1, 2, 3]
     yield gen.sleep(0.3)
-    assert count(cluster, "offset_commit") == 0
+    # Only the start positions are committed.
+    assert count(cluster, "offset_commit") == 1
+    assert (yield consumer.committed("events")) == {0: 0, 1: 0}
     # Asking for the next batch says that this one is done; its commit doesn't hold up the call.
     asked = consumer.consume("events")
-    yield until(lambda: count(cluster, "offset_commit") == 1)
+    yield until(lambda: count(cluster, "offset_commit") == 2)
     assert not asked.done()
-    assert (yield consumer.committed("events")) == {0: 3, 1: None}
+    assert (yield consumer.committed("events")) == {0: 3, 1: 0}
     assert (yield asked) == []
     yield consumer.close()
-    assert count(cluster, "offset_commit") == 1
+    assert count(cluster, "offset_commit") == 2
 
 
 @on_loop()
@@ -93,7 +95,7 @@ def test_commits_are_no_closer_than_the_interval(cluster, writer):
     times = [request.timestamp for request in cluster.requests("offset_commit")]
     assert min(later - time for time, later in zip(times, times[1:])) > 300
     yield consumer.close()
-    assert (yield committed_by_another(cluster)) == {0: 20, 1: None}
+    assert (yield committed_by_another(cluster)) == {0: 20, 1: 0}
 
 
 @gen.coroutine
@@ -105,7 +107,7 @@ def committed_by_another(cluster, group="group"):
     raise gen.Return(found)
 
 
-@pytest.mark.parametrize("acknowledge, expected", [(False, None), (True, 3)])
+@pytest.mark.parametrize("acknowledge, expected", [(False, 0), (True, 3)])
 @on_loop()
 def test_close(cluster, writer, acknowledge, expected):
     writer.write("events", [1, 2, 3])
@@ -113,7 +115,7 @@ def test_close(cluster, writer, acknowledge, expected):
     yield handled(consumer, "events", 3)
     yield consumer.close(acknowledge=acknowledge)
     assert count(cluster, "leave_group") == 1
-    assert (yield committed_by_another(cluster)) == {0: expected, 1: None}
+    assert (yield committed_by_another(cluster)) == {0: expected, 1: 0}
     with pytest.raises(ClosedError):
         consumer.consume("events")
 
@@ -138,10 +140,11 @@ def test_a_commit_that_fails_for_a_while(cluster, writer, error):
     writer.write("events", [1])
     consumer = yield member_of(cluster, "group", ["events"], **SHORT)
     yield handled(consumer, "events", 1)
+    yield consumer.wait_until_ready()
     generation = consumer.health()["generation"]
     cluster.push_errors("offset_commit", [cluster.DISCONNECT if error == "DISCONNECT" else error] * 2)
     consumer.acknowledge()
-    yield until(lambda: not consumer._group.offsets.commits.has_pending() and count(cluster, "offset_commit") == 3, 5)
+    yield until(lambda: not consumer._group.offsets.commits.has_pending() and count(cluster, "offset_commit") == 4, 5)
     yield until(lambda: consumer.coordinator_id is not None)
     assert (yield consumer.committed("events", [0])) == {0: 1}
     assert consumer.health()["generation"] == generation and consumer.allocation == {"events": [0, 1]}
@@ -176,7 +179,7 @@ def test_a_commit_that_is_asked_for_and_refused(cluster, writer):
     assert isinstance(error, AuthorizationError)
     cluster.push_errors("offset_commit", ["OFFSET_METADATA_TOO_LARGE"])
     yield consumer.commit_offsets(metadata="so long")
-    assert (yield consumer.committed("events")) == {0: 1, 1: None}
+    assert (yield consumer.committed("events")) == {0: 1, 1: 0}
     yield consumer.close()
 
 

@@ -119,6 +119,7 @@ def test_what_is_lost_with_a_commit_is_not_committed_any_more(logbook, error):
         coordinator = cluster.brokers[0]
         consumer = yield member_of(cluster)
         yield handled(consumer, 5)
+        yield consumer.wait_until_ready()
         once = Once(coordinator, "offset_commit", Error(code(error)))
         # It takes a while until it is a member again, and then others have it all.
         coordinator.on("join_group", Late(0.4))
@@ -126,7 +127,7 @@ def test_what_is_lost_with_a_commit_is_not_committed_any_more(logbook, error):
         consumer.acknowledge()
         yield until(lambda: once.call)
         yield gen.sleep(0.7)
-        assert after(cluster, once.call, "offset_commit") == [] and committed(cluster) == {}
+        assert after(cluster, once.call, "offset_commit") == [] and committed(cluster) == {0: 0, 1: 0}
         logbook.allow("lost membership of generation")
         yield consumer.close()
         assert after(cluster, once.call, "offset_commit") == []
@@ -139,6 +140,7 @@ def test_what_is_lost_while_a_commit_is_on_its_way_is_not_committed_any_more(log
         coordinator = cluster.brokers[0]
         consumer = yield member_of(cluster)
         yield handled(consumer, 5)
+        yield consumer.wait_until_ready()
         once = Once(coordinator, "offset_commit", Late(0.3, answer))
         coordinator.on("join_group", Late(0.8))
         coordinator.on("sync_group", SyncGroupResponse(assignment=b""))
@@ -148,7 +150,7 @@ def test_what_is_lost_while_a_commit_is_on_its_way_is_not_committed_any_more(log
         yield until(lambda: consumer.allocation == {"t": []})
         logbook.expect("lost membership of generation")
         yield gen.sleep(1.2)
-        assert after(cluster, once.call, "offset_commit") == [] and committed(cluster) == {}
+        assert after(cluster, once.call, "offset_commit") == [] and committed(cluster) == {0: 0, 1: 0}
         yield consumer.close()
 
 
@@ -202,23 +204,25 @@ def test_a_commit_where_one_partition_succeeds_and_one_fails_for_good(logbook, e
     with scripted_group(brokers=1) as cluster:
         coordinator = cluster.brokers[0]
         refusal = Error(code(error), [("t", 1)])
+        consumer = yield member_of(cluster)
+        yield consumer.wait_until_ready()
         coordinator.on("offset_commit", refusal)
-        app = Bearing((yield member_of(cluster)))
-        yield until(lambda: len(app.values) == 5 and committed(cluster) == {0: 3} and logbook.records)
+        app = Bearing(consumer)
+        yield until(lambda: len(app.values) == 5 and committed(cluster) == {0: 3, 1: 0} and logbook.records)
         (text,) = logbook.expect(error)
         assert "group g: offset 2 of t[1]" in text
         yield gen.sleep(0.3)
-        assert committed(cluster) == {0: 3} and len(cluster.seen("offset_commit")) == 1
+        assert committed(cluster) == {0: 3, 1: 0} and len(cluster.seen("offset_commit")) == 2
         # Consumption goes on, and each commit that there is anyway tries it again.
         append(cluster, 0, 6)
-        yield until(lambda: committed(cluster) == {0: 4})
+        yield until(lambda: committed(cluster) == {0: 4, 1: 0})
         assert offsets_of(cluster.seen("offset_commit")[-1]) == {0: 4, 1: 2}
         coordinator.on("offset_commit", None)
         append(cluster, 0, 7)
         yield until(lambda: committed(cluster) == {0: 5, 1: 2})
         assert app.values[5:] == [6, 7] and app.told == [] and len(cluster.seen("join_group")) == 2
         yield app.stop()
-        assert len(cluster.seen("offset_commit")) == 3
+        assert len(cluster.seen("offset_commit")) == 4
 
 
 @on_loop()
@@ -260,9 +264,10 @@ def test_metadata_that_is_too_large_is_left_out():
         app = Bearing((yield member_of(cluster, client_id="x" * 5000)))
         yield until(lambda: committed(cluster) == {0: 3, 1: 2})
         assert set(cluster.group("g").offsets.values()) == {(3, ""), (2, "")}
-        assert len(cluster.seen("offset_commit")) == 2 and len(app.values) == 5
+        # The start positions and the batch each take two requests.
+        assert len(cluster.seen("offset_commit")) == 4 and len(app.values) == 5
         yield app.stop()
-        assert len(cluster.seen("offset_commit")) == 2
+        assert len(cluster.seen("offset_commit")) == 4
 
 
 @pytest.mark.parametrize(
@@ -318,16 +323,19 @@ def test_a_commit_that_is_on_its_way_holds_up_nothing():
     with scripted_group(brokers=1) as cluster:
         consumer = yield member_of(cluster, topics=["t"])
         yield handled(consumer, 5)
+        yield consumer.wait_until_ready()
         once = Once(cluster.brokers[0], "offset_commit", Late(1))
+        consumer.acknowledge()
+        yield until(lambda: once.call)
         got = []
         for value in range(10, 30):
             append(cluster, 0, value)
             got += yield handled(consumer, 1)
         assert got == list(range(10, 30))
         # All that while there was but one commit, and what is acknowledged meanwhile goes with the next.
-        assert once.call and len(cluster.seen("offset_commit")) == 1 and committed(cluster) == {}
+        assert len(cluster.seen("offset_commit")) == 2 and committed(cluster) == {0: 0, 1: 0}
         yield consumer.close(acknowledge=True)
-        assert [offsets_of(call) for call in cluster.seen("offset_commit")] == [{0: 3, 1: 2}, {0: 23}]
+        assert [offsets_of(call) for call in cluster.seen("offset_commit")[1:]] == [{0: 3, 1: 2}, {0: 23}]
 
 
 @on_loop()

@@ -328,9 +328,9 @@ def test_a_topic_that_is_made_again_while_it_is_given_up(cluster, monkeypatch):
     monkeypatch.setattr(constants, "SLICE_SECONDS", 0)
     cluster.create_topic("many", 300)
     consumer = yield member_of(cluster, "group", ["many"])
-    yield until(lambda: len(consumer.offsets.get("many", ())) == 300, 10)
+    yield consumer.wait_until_ready()
     consumer._group.ownership.give_up(frozenset(tps("many", 300)), lambda: None)
-    yield until(lambda: len(consumer.allocation["many"]) < 300)
+    yield until(lambda: len(consumer.allocation["many"]) < 300, interval=0)
     assert consumer.allocation["many"]
     consumer._assignment.topic_recreated("many")
     yield until(lambda: not consumer.allocation["many"])

@@ -101,6 +101,7 @@ async def test_close_leaves_an_offset_whose_commit_is_in_doubt(cluster):
 async def test_close_abandons_an_unanswered_request(cluster, api, expected, autocommit):
     async with coordinator(cluster, {0: 1}) as proxy:
         async with await ready_member(cluster, proxy, autocommit=autocommit):
+            proxy.seen.clear()
             proxy.hooks[api] = lambda request, forward: asyncio.Future()
             began = clock.now()
         assert clock.now() - began < 0.5

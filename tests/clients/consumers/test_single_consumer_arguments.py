@@ -4,6 +4,7 @@ import pytest
 
 from kiel import ConfigurationError, SingleConsumer
 from tests.support.clients import consumer_of
+from tests.support.group_scripts import append
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedCluster
 
@@ -16,15 +17,13 @@ def test_invalid_partitions_error_does_not_reveal_dict_keys(numbers):
 
 
 @on_loop()
-def test_explicit_earliest_without_start_warns_once(logbook):
+def test_explicit_earliest_starts_at_the_beginning():
     with ScriptedCluster() as cluster:
         cluster.topics = {"t": {0: 1}}
+        append(cluster, 0, 1, 2)
         consumer = yield consumer_of(cluster, auto_offset_reset="earliest")
-        for _ in range(2):
-            yield consumer.consume("t")
+        assert (yield consumer.consume("t")) == [1, 2]
         yield consumer.close()
-    assert len(logbook.lines()) == 1
-    logbook.expect("pass start=SingleConsumer.BEGINNING")
 
 
 @on_loop()

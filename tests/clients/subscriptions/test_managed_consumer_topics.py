@@ -107,7 +107,7 @@ def test_next_member_reads_recreated_topic_from_beginning(refreshes):
         consumer = yield member_of(cluster)
         assert (yield consumer.consume("t")) == [1, 2, 3]
         consumer.acknowledge()
-        yield until(lambda: committed(cluster) == {0: 3})
+        yield until(lambda: committed(cluster) == {0: 3, 1: 0})
         cluster.delete("t")
         cluster.topics = {"t": {0: 1}}
         append(cluster, 0, 4, 5, 6, 7)

@@ -71,21 +71,6 @@ def test_process_refuses_a_topic_without_a_deserializer(rooms, kind, setting):
     rooms.run(scenario)
 
 
-@pytest.mark.parametrize("is_manual", [False, True])
-def test_earliest_without_start_warns_once(rooms, is_manual, logbook):
-    async def scenario():
-        partitions = {"a": [0]} if is_manual else None
-        async with await rooms.consumer("single", auto_offset_reset="earliest", partitions=partitions) as consumer:
-            if not is_manual:
-                await consumer.subscribe(["a"])
-            await consumer.wait_until_ready()
-            await consumer.consume_records()
-            await consumer.consume("a")
-
-    rooms.run(scenario)
-    assert len(logbook.expect("topic a starts at its end")) == 1
-
-
 def test_ignored_start_warns_whichever_call_comes_second(rooms, logbook):
     async def scenario():
         async with await rooms.consumer("single") as consumer:
