@@ -1,7 +1,8 @@
 """Tags at the end of kiel's own commit metadata. An application's metadata never gets one.
 
 In the metadata of ``process()``, tags follow the deflated data inside the base64 encoding. The tag of
-``group_start.py`` must come last, because kiel 0.13 and earlier look for it only there.
+``group_start.py`` must come last, because kiel 0.13 and earlier look for it only there. That of
+``consuming/fingerprints.py`` comes first.
 """
 
 import base64

@@ -1,0 +1,449 @@
+"""Before Kafka 0.11, a consumer compares one record to notice a log that was replaced and has grown back."""
+
+import pytest
+from tornado import gen
+
+import kiel
+from kiel.consuming import fingerprints, log_check
+from kiel.protocol import records
+from kiel.protocol.fetch import FetchableTopicResponse, FetchResponse, PartitionData
+from tests.support.clients import GROUP, SCRIPTED, consumer_of, member_of
+from tests.support.consuming import gathered
+from tests.support.group_scripts import Bearing, code, committed
+from tests.support.loop import on_loop
+from tests.support.old_scripted import begin_starting, finish_starting
+from tests.support.scripted import KAFKA_0_10, KAFKA_0_11, Error, HangUp, Late, ScriptedCluster
+from tests.support.waiting import until
+
+OLD = [1, 2, 3]
+NEW = [11, 12, 13, 14, 15]
+REPLACED = "offset 3 belongs to a log that was truncated or recreated"
+KAFKA_0_10_2 = dict(KAFKA_0_10, fetch=(0, 3))
+
+
+def write(kafka, values, partition=0, magic=1, timestamp=1000, padding=0):
+    for value in values:
+        builder = records.builder(magic)
+        builder.append(timestamp, b"key", b"%d" % value + b" " * padding, None)
+        kafka.append("t", partition, builder.build())
+
+
+def old_cluster(brokers=1, versions=KAFKA_0_10):
+    kafka = ScriptedCluster(brokers, versions)
+    kafka.topics = {"t": {0: 1}}
+    write(kafka, OLD)
+    return kafka
+
+
+def replace(kafka, values=NEW, kept=0, **options):
+    kafka.log("t", options.get("partition", 0)).cut(kept)
+    write(kafka, values, **options)
+
+
+def interrupt(kafka, answer=None):
+    """End the fetch in flight, as a deletion or a restart does. Return a Future of when the next one has failed."""
+    broker = kafka.brokers[0]
+    broker.on("fetch", answer or Error(code("UNKNOWN_TOPIC_OR_PARTITION")))
+    count = len(broker.seen("fetch"))
+    return until(lambda: len(broker.seen("fetch")) > count + 1)
+
+
+def resume(kafka):
+    kafka.brokers[0].on("fetch", None)
+
+
+def stored_metadata(kafka):
+    return kafka.group(GROUP).offsets["t", 0][1]
+
+
+def start_at_zero(kafka):
+    kafka.group(GROUP).commit({("t", 0): (0, "committed by old kiel-start=1700000000000,1,0", -1)})
+
+
+def checks(kafka):
+    return [call for call in kafka.seen("fetch") if call.body.min_bytes == 0]
+
+
+def expect_replay(logbook):
+    assert len(logbook.expect(REPLACED)) == 1
+    logbook.expect("redelivers up to 3 records")
+
+
+@gen.coroutine
+def run_member(kafka, count, **options):
+    """Return the next `count` values of a new member, which then commits and leaves."""
+    consumer = yield member_of(kafka, **options)
+    values = yield gathered(consumer, "t", count, start=None, seconds=5)
+    yield consumer.close(acknowledge=True)
+    raise gen.Return(values)
+
+
+@gen.coroutine
+def caught_up_member(kafka, **options):
+    app = Bearing((yield member_of(kafka, **options)), "t")
+    yield until(lambda: committed(kafka) == {0: 3})
+    raise gen.Return(app)
+
+
+# A different record is an out-of-range offset
+
+
+@pytest.mark.parametrize("values", [NEW, NEW[:3]], ids=["longer", "same length"])
+@on_loop()
+def test_next_owner_reads_a_recreated_topic_from_its_beginning(logbook, values):
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        replace(kafka, values)
+        assert (yield run_member(kafka, len(values))) == values
+        write(kafka, [16])
+        assert (yield run_member(kafka, 1)) == [16]
+    expect_replay(logbook)
+
+
+@pytest.mark.parametrize("answer", [None, HangUp()], ids=["error", "disconnect"])
+@on_loop()
+def test_running_member_checks_after_a_failed_fetch(logbook, answer):
+    with old_cluster() as kafka:
+        app = yield caught_up_member(kafka)
+        yield interrupt(kafka, answer)
+        replace(kafka)
+        resume(kafka)
+        yield until(lambda: app.values == OLD + NEW)
+        yield app.stop()
+        assert committed(kafka) == {0: 5} and app.told == []
+    expect_replay(logbook)
+
+
+@on_loop()
+def test_paused_consumer_checks_after_an_unclean_election(logbook):
+    with old_cluster(brokers=2) as kafka:
+        consumer = yield consumer_of(kafka, **SCRIPTED)
+        assert (yield gathered(consumer, "t", 3)) == OLD
+        consumer.pause("t")
+        yield gen.sleep(0.2)
+        kafka.move("t", 0, 2)
+        replace(kafka, NEW, kept=2)
+        yield consumer.cluster.refresh()
+        consumer.resume("t")
+        assert (yield gathered(consumer, "t", 7, start=None)) == [1, 2] + NEW
+        yield consumer.close()
+    expect_replay(logbook)
+
+
+@on_loop()
+def test_buffered_records_are_delivered_before_the_check(logbook):
+    with old_cluster() as kafka:
+        consumer = yield member_of(kafka, max_poll_records=1)
+        assert (yield gathered(consumer, "t", 1, start=None)) == [1]
+        kafka.brokers[0].on("fetch", [HangUp()])
+        yield until(lambda: not kafka.brokers[0].scripted_left("fetch"))
+        replace(kafka)
+        assert (yield gathered(consumer, "t", 7, start=None)) == [2, 3] + NEW
+        yield consumer.close()
+    expect_replay(logbook)
+
+
+@on_loop()
+def test_log_that_grows_back_right_after_the_check_is_reset(logbook):
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        replace(kafka, [])
+        broker = kafka.brokers[0]
+
+        def answer_and_grow(call):
+            response = broker.usual(call)
+            write(kafka, NEW)
+            return response
+
+        broker.on("fetch", [answer_and_grow])
+        assert (yield run_member(kafka, 5)) == NEW
+    logbook.expect("redelivers up to 3 records")
+
+
+@on_loop()
+def test_given_back_batch_keeps_the_fingerprint(logbook):
+    with old_cluster() as kafka:
+        consumer = yield member_of(kafka)
+        yield gathered(consumer, "t", 3, start=None)
+        consumer.give_back("t", 2)
+        yield consumer.close()
+        replace(kafka)
+        assert (yield run_member(kafka, 5)) == NEW
+    logbook.expect("truncated or recreated")
+
+
+@pytest.mark.parametrize("versions", [KAFKA_0_10, KAFKA_0_10_2], ids=["0.10.0", "0.10.2"])
+@on_loop()
+def test_many_partitions_with_large_records_are_checked(logbook, versions):
+    partitions = range(log_check.MAX_PARTITIONS + 10)
+    with ScriptedCluster(1, versions) as kafka:
+        kafka.topics = {"t": dict.fromkeys(partitions, 1)}
+        for partition in partitions:
+            write(kafka, [1], partition, padding=2 * log_check.FETCH_BYTES)
+        yield run_member(kafka, len(partitions))
+        for partition in partitions[::2]:
+            replace(kafka, [2], partition=partition, padding=2 * log_check.FETCH_BYTES)
+        consumer = yield member_of(kafka)
+        found = yield gathered(consumer, "t", len(partitions[::2]), start=None, records=True)
+        assert sorted(each.partition for each in found) == list(partitions[::2])
+        assert (yield consumer.consume("t", timeout_ms=300)) == []
+        yield consumer.close()
+    logbook.expect("truncated or recreated")
+
+
+@on_loop()
+def test_none_raises_until_the_application_seeks():
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        replace(kafka)
+        consumer = yield member_of(kafka, out_of_range_reset="none")
+        for _ in range(2):
+            with pytest.raises(kiel.NoOffsetsError, match=REPLACED):
+                yield gathered(consumer, "t", 1, start=None)
+        consumer.seek("t", 0, 1)
+        assert (yield gathered(consumer, "t", 4, start=None)) == NEW[1:]
+        yield consumer.close()
+
+
+@pytest.mark.parametrize("policy, values", [("nearest", [14, 15, 16]), ("latest", [16])])
+@on_loop()
+def test_other_policies_apply_once_with_a_warning(logbook, policy, values):
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        replace(kafka)
+        app = Bearing((yield member_of(kafka, out_of_range_reset=policy)), "t")
+        yield until(lambda: any("resetting" in line for line in logbook.lines()))
+        write(kafka, [16])
+        yield until(lambda: app.values == values)
+        yield app.stop()
+    assert len(logbook.expect(REPLACED)) == len(logbook.expect("resetting to the %s offset" % policy)) == 1
+
+
+# What must never cause a replay. Each replay also logs a warning, which would fail the test.
+
+
+def keep_log(kafka):
+    pass
+
+
+def compact_last_record(kafka):
+    del kafka.log("t", 0).batches[2]
+
+
+def expire_all_records(kafka):
+    kafka.log("t", 0).truncate(3)
+
+
+def convert_format(kafka):
+    replace(kafka, OLD, magic=0)
+
+
+def rewrite_timestamps(kafka):
+    replace(kafka, OLD, timestamp=2000)
+
+
+def compress(kafka):
+    builder = records.builder(1, codec=1)
+    for value in OLD:
+        builder.append(1000, b"key", b"%d" % value, None)
+    replace(kafka, [])
+    kafka.append("t", 0, builder.build())
+
+
+CHANGES = [keep_log, compact_last_record, expire_all_records, convert_format, rewrite_timestamps, compress]
+
+
+@pytest.mark.parametrize("change", CHANGES)
+@on_loop()
+def test_next_owner_repeats_nothing_of_the_same_log(change):
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        change(kafka)
+        write(kafka, [4])
+        assert (yield run_member(kafka, 1)) == [4]
+        assert len(checks(kafka)) == 1
+
+
+@pytest.mark.parametrize("change", CHANGES)
+@on_loop()
+def test_running_member_repeats_nothing_of_the_same_log(change):
+    with old_cluster() as kafka:
+        app = yield caught_up_member(kafka)
+        yield interrupt(kafka)
+        change(kafka)
+        write(kafka, [4])
+        resume(kafka)
+        yield until(lambda: len(app.values) > 3)
+        yield app.stop()
+        assert app.values == [1, 2, 3, 4] and checks(kafka)
+
+
+@on_loop()
+def test_truncation_after_the_last_delivered_record_repeats_nothing():
+    with old_cluster() as kafka:
+        consumer = yield member_of(kafka, max_poll_records=2)
+        assert (yield consumer.consume("t")) == [1, 2]
+        yield consumer.close(acknowledge=True)
+        replace(kafka, NEW, kept=2)
+        assert (yield run_member(kafka, 5)) == NEW
+
+
+@on_loop()
+def test_record_above_a_new_leaders_high_watermark_proves_nothing():
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        empty = FetchableTopicResponse(topic="t", partitions=[PartitionData(high_watermark=2, records=b"")])
+        kafka.brokers[0].on("fetch", FetchResponse(responses=[empty]), times=2)
+        write(kafka, [4])
+        assert (yield run_member(kafka, 1)) == [4]
+
+
+@pytest.mark.parametrize("name", ["CORRUPT_MESSAGE", "UNKNOWN_SERVER_ERROR"])
+@on_loop()
+def test_unreadable_record_proves_nothing(name):
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        kafka.brokers[0].on("fetch", lambda call: Error(code(name)) if call in checks(kafka) else None)
+        write(kafka, [4])
+        assert (yield run_member(kafka, 1)) == [4]
+
+
+@pytest.mark.parametrize("offset", [1, 3, 4])
+@on_loop()
+def test_seek_during_the_check_stands(offset):
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        replace(kafka)
+        kafka.brokers[0].on("fetch", [Late(0.5)])
+        consumer = yield member_of(kafka)
+        yield until(lambda: checks(kafka))
+        consumer.seek("t", 0, offset)
+        assert (yield gathered(consumer, "t", 5 - offset, start=None)) == NEW[offset:]
+        yield consumer.close()
+
+
+@on_loop()
+def test_committed_seek_has_no_fingerprint():
+    with old_cluster() as kafka:
+        consumer = yield member_of(kafka)
+        yield gathered(consumer, "t", 3, start=None)
+        consumer.pause("t")
+        consumer.seek("t", 0, 2)
+        yield consumer.close()
+        replace(kafka)
+        assert (yield run_member(kafka, 3)) == NEW[2:]
+        assert checks(kafka) == []
+
+
+@pytest.mark.parametrize(
+    "offset, metadata", [(3, "committed by old"), (3, ""), (3, "x kiel-record=3,2,bad"), (4, None)]
+)
+@on_loop()
+def test_commit_without_a_fingerprint_for_its_offset_is_trusted(offset, metadata):
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        replace(kafka)
+        kafka.group(GROUP).commit({("t", 0): (offset, stored_metadata(kafka) if metadata is None else metadata, -1)})
+        assert (yield run_member(kafka, 5 - offset)) == NEW[offset:]
+        assert checks(kafka) == []
+
+
+@on_loop(60)
+def test_starting_broker_repeats_nothing(logbook):
+    with old_cluster() as kafka:
+        app = yield caught_up_member(kafka)
+        broker = kafka.brokers[0]
+        broker.down()
+        begin_starting(broker)
+        broker.on("fetch", Error(code("UNKNOWN_TOPIC_OR_PARTITION")))
+        count = len(broker.seen("metadata"))
+        broker.up()
+        yield until(lambda: len(broker.seen("metadata")) > count + 3)
+        finish_starting(broker)
+        broker.on("fetch", None)
+        broker.on("fetch", Error(code("NOT_LEADER_OR_FOLLOWER")), times=2)
+        write(kafka, [4])
+        yield until(lambda: len(app.values) > 3)
+        yield app.stop()
+        assert app.values == [1, 2, 3, 4] and len(checks(kafka)) >= 3
+
+
+# Limits and errors
+
+
+@on_loop()
+def test_kafka_0_11_gets_no_tag_and_no_check():
+    with old_cluster(versions=KAFKA_0_11) as kafka:
+        yield run_member(kafka, 2, max_poll_records=2)
+        assert "kiel-record" not in stored_metadata(kafka)
+        # A commit from before the brokers' upgrade
+        kafka.group(GROUP).commit({("t", 0): (2, "committed by old kiel-record=2,1,00000000", -1)})
+        assert (yield run_member(kafka, 1)) == [3]
+        assert "kiel-record" not in stored_metadata(kafka) and checks(kafka) == []
+
+
+@on_loop()
+def test_tag_format_and_order():
+    with old_cluster() as kafka:
+        start_at_zero(kafka)
+        yield run_member(kafka, 3, auto_offset_reset="latest")
+        tags = stored_metadata(kafka).split()[3:]
+        assert tags[0] == "kiel-record=3,2,c252057c" and tags[1].startswith("kiel-start=")
+        assert fingerprints.read(stored_metadata(kafka), 3) == (2, 0xC252057C)
+
+
+@on_loop()
+def test_own_metadata_gets_no_tag():
+    with old_cluster() as kafka:
+        consumer = yield member_of(kafka, autocommit=False)
+        yield gathered(consumer, "t", 3, start=None)
+        yield consumer.commit_offsets({"t": {0: 3}}, metadata="mine")
+        yield consumer.close()
+        assert stored_metadata(kafka) == "mine"
+
+
+@on_loop()
+def test_fingerprint_is_omitted_first_if_the_metadata_is_too_large():
+    with old_cluster() as kafka:
+        start_at_zero(kafka)
+        app = yield caught_up_member(kafka, auto_offset_reset="latest")
+        limit = len(stored_metadata(kafka)) - 1
+
+        def refuse_long_metadata(call):
+            is_long = len(call.body.topics[0].partitions[0].committed_metadata) > limit
+            return Error(code("OFFSET_METADATA_TOO_LARGE")) if is_long else None
+
+        kafka.brokers[0].on("offset_commit", refuse_long_metadata)
+        for offset in 4, 5:
+            write(kafka, [offset])
+            yield until(lambda offset=offset: committed(kafka) == {0: offset})
+        yield app.stop()
+        assert "kiel-start=" in stored_metadata(kafka) and "kiel-record" not in stored_metadata(kafka)
+
+
+@on_loop()
+def test_denied_topic_raises_and_is_checked_once_it_is_allowed(logbook):
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        replace(kafka)
+        kafka.brokers[0].on("fetch", Error(code("TOPIC_AUTHORIZATION_FAILED")))
+        consumer = yield member_of(kafka)
+        with pytest.raises(kiel.AuthorizationError):
+            yield gathered(consumer, "t", 1, start=None)
+        resume(kafka)
+        assert (yield gathered(consumer, "t", 5, start=None)) == NEW
+        yield consumer.close()
+    expect_replay(logbook)
+
+
+@on_loop()
+def test_close_during_the_check_keeps_the_commit(logbook):
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        replace(kafka)
+        kafka.brokers[0].on("fetch", [Late(1)])
+        consumer = yield member_of(kafka)
+        yield until(lambda: checks(kafka))
+        yield consumer.close()
+        assert (yield run_member(kafka, 5)) == NEW
+    expect_replay(logbook)
