@@ -101,9 +101,6 @@ def final_offsets_are_committed(row, seen):
 
 
 def unread_topics_are_left_alone(row, seen):
-    if row.consumer == "grouped" and row.loop == "process":
-        # A call without a topic reads every topic.
-        return
     unread = set(servers.PARTITION_COUNTS).difference(topics_of(row))
     touched = {
         "fetched": unread & seen.fetched_topics,

@@ -31,12 +31,12 @@ TABLE = """
     grouped              topics_in_turn  timer         added_partitions
     grouped              loop_per_topic  transactions  rolling_deploy
     grouped              sleeping        transactions  added_partitions
-    grouped              process         automatic     long_stall
     grouped_with_topics  one_topic       manual        rolling_deploy
     grouped_with_topics  topics_in_turn  transactions  backlog
     grouped_with_topics  loop_per_topic  timer         long_stall
     grouped_with_topics  sleeping        never         added_partitions
     grouped_with_topics  process         automatic     backlog
+    grouped_with_topics  process         automatic     long_stall
     eager                one_topic       timer         rolling_deploy
     eager                one_topic       never         rolling_deploy
     eager                topics_in_turn  manual        long_stall
@@ -93,7 +93,9 @@ HANDLERS_ROWS = [Row(*line.split()) for line in HANDLERS_TABLE.strip().splitline
 
 
 def is_possible(row):
-    """process() makes its own commits, and its transactions require a ManagedConsumer."""
+    """process() requires topics and makes its own commits, and its transactions require a ManagedConsumer."""
+    if row.loop == "process" and row.consumer == "grouped":
+        return False
     if row.loop != "process" or row.commits == "automatic":
         return True
     return row.commits == "transactions" and row.consumer in application.MANAGED_CONSUMERS

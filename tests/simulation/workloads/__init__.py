@@ -120,7 +120,7 @@ WORKLOADS = {
     "transform": Workload(
         transform.run, 8, transform.TOPICS, ("4", "3.9"), _LOG_REPLACEMENTS, transform.FAVOURED_FAULTS, is_varied=True
     ),
-    # process() ends with an error if a dead letter exceeds a size limit.
+    # The tour and the operations of process() set their own size limits, for the retry and dead-letter topics only.
     "process": Workload(
         processing.run,
         7,

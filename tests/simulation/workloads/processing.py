@@ -68,7 +68,6 @@ CONSUMER_SETTINGS = ("autocommit", "auto_commit_interval_ms", "max_bytes", "max_
 GROUP_APIS = ("heartbeat", "join_group", "sync_group", "consumer_group_heartbeat")
 
 INTERRUPTED = situations.declare("process() was cancelled or closed while it waited for a write or a commit")
-DEAD_LETTER_REFUSED = situations.declare("process() ended because a dead letter was too large")
 
 
 async def run(world):
@@ -396,9 +395,6 @@ class Service:
                 member.assignment += 1
         except kiel.KielError as error:
             record_fencing(process, error)
-            if "max.message.bytes" in str(error) and "dead_letter_limit" in faults_during(self._history, self._now()):
-                self._history.reach(DEAD_LETTER_REFUSED)
-                process.close(10000)
             if not (process.stopping.done() or isinstance(error, (kiel.AuthorizationError, kiel.FencedError))):
                 self._history.violate("process() ended", f"{process.name}: {error!r}")
             raise

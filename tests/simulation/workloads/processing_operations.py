@@ -91,9 +91,10 @@ class ProcessingOperation(OperatedService):
         pick = self.random.choice
         state = self.state
         state.topic_configs[INPUT] = pick([{}, {}, {"retention.ms": "-1"}, {"cleanup.policy": "compact"}])
-        for name in self.retry_topic(), self.dead_letter_topic():
+        # process() would refuse to start if the retry topic had such a retention of its own.
+        for name, configs in (self.retry_topic(), {}), (self.dead_letter_topic(), {"retention.ms": "1000"}):
             if self.random.random() < 0.3:
-                state.create_topic(name, state.place_replicas(1), pick([{}, {}, {"retention.ms": "1000"}]))
+                state.create_topic(name, state.place_replicas(1), pick([{}, {}, configs]))
         if self.random.random() < 0.3:
             state.default_configs = {**state.default_configs, "retention.ms": "1000"}
         self._has_topic_policy = self.random.random() < 0.3
@@ -114,8 +115,7 @@ class ProcessingOperation(OperatedService):
         await super().run()
         name = self.retry_topic()
         if self.options.get("retry_later_ms") and name in self.state.topics:
-            has_warned = any(f"records in topic {name} expire" in each.text for each in self.history.events)
-            if 0 <= int(self.state.config(name, "retention.ms")) <= RETRY_DELAY_MS and not has_warned:
+            if 0 <= int(self.state.config(name, "retention.ms")) <= RETRY_DELAY_MS:
                 self.history.violate("retries expire silently", name)
 
     # Records
@@ -580,18 +580,20 @@ class ProcessingOperation(OperatedService):
     @step("a record was too large for its retry topic")
     async def overflow_retry_topic(self):
         await self.until(lambda: self.retry_topic() in self.state.topics, "the retry topic")
-        configs = self.state.topic_configs[self.retry_topic()]
-        configs["max.message.bytes"] = "2000"
-        self._write_dead_letter(self._some_partition(), self.fail_until_retry_topic, size=3000)
+        self.state.topic_configs[self.retry_topic()]["max.message.bytes"] = "2000"
+        self._write_with(self.fail_until_retry_topic, self._some_partition(), size=3000)
         await self.settle()
-        del configs["max.message.bytes"]
 
-    @step("the brokers refused a dead letter until process() raised")
+    @step("the brokers refused a dead letter for its size, its contents or a missing permission")
     async def refuse_dead_letter(self):
+        """Only a missing permission may end process()."""
         for name in "MESSAGE_TOO_LARGE", self.random.choice(["TOPIC_AUTHORIZATION_FAILED", "INVALID_RECORD"]):
             with self.failing(["produce"], name, {self.dead_letter_topic()}):
                 self._write_dead_letter(self._some_partition())
-                await self._until_raised()
+                if name == "TOPIC_AUTHORIZATION_FAILED":
+                    await self._until_raised()
+                else:
+                    await asyncio.sleep(10)
             await self.settle()
 
     @step("the input of process() got another partition")

@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import itertools
 
+from tests.simulation import situations
 from tests.simulation.faults import moments
 from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import DISTURBED, FAULT
@@ -26,6 +27,8 @@ from tests.simulation.workloads.processing_handlers import (
     InvalidJob,
     LoopExecutor,
 )
+
+SIZE_LIMIT_RAISED = situations.declare("process() raised the size limit of a dead-letter topic")
 
 ORDERINGS = ("key", "partition", "unordered")
 ON_FAILURE = ("dead-letter", "skip", "callback", "raise")
@@ -207,15 +210,16 @@ class Tour(Service):
         self._history.log("fault", "over: a shard of the dependency is down")
 
     async def _dead_letter_limit(self):
-        """No dead letter fits in its topic, so process() must end instead of dropping one."""
+        """No dead letter fits in its topic, so process() must raise the limit instead of dropping one."""
         all_configs = self._world.cluster.state.topic_configs
-        for configs in [each for topic, each in all_configs.items() if topic.startswith("dlq.")]:
+        for topic in [each for each in all_configs if each.startswith("dlq.")]:
             self._history.log("fault", "dead letters are too large")
-            configs["max.message.bytes"] = "100"
+            all_configs[topic]["max.message.bytes"] = "100"
             with self._history.during(FAULT, "dead_letter_limit"):
                 self._append_distinct(1, kind=POISON)
                 await asyncio.sleep(2.5)
-            del configs["max.message.bytes"]
+            if all_configs[topic].pop("max.message.bytes") != "100":
+                self._history.reach(SIZE_LIMIT_RAISED)
 
     async def _revocation(self):
         async def join():
