@@ -16,7 +16,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
-SETTINGS = dict(auto_offset_reset="earliest", max_wait_time=100)
+SETTINGS = dict(max_wait_time=100)
 
 
 @pytest.fixture

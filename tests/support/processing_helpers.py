@@ -3,9 +3,7 @@
 import kiel
 from tests.support.clients import GROUP_OPTIONS, REAL_BROKER_TIMEOUTS, REAL_SESSION_MS, SHORT_TIMEOUTS
 
-CONSUMER_DEFAULTS = dict(
-    SHORT_TIMEOUTS, auto_offset_reset="earliest", heartbeat_interval_ms=200, session_timeout_ms=6000, max_wait_time=300
-)
+CONSUMER_DEFAULTS = dict(SHORT_TIMEOUTS, heartbeat_interval_ms=200, session_timeout_ms=6000, max_wait_time=300)
 REAL_CONSUMER_DEFAULTS = {**CONSUMER_DEFAULTS, **REAL_BROKER_TIMEOUTS, "session_timeout_ms": REAL_SESSION_MS}
 SHORT_BACKOFF = dict(backoff_ms=10, backoff_max_ms=50)
 
