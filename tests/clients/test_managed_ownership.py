@@ -330,7 +330,9 @@ def test_a_topic_that_is_made_again_while_it_is_given_up(cluster, monkeypatch):
     consumer = yield member_of(cluster, "group", ["many"])
     yield consumer.wait_until_ready()
     consumer._group.ownership.give_up(frozenset(tps("many", 300)), lambda: None)
-    yield until(lambda: len(consumer.allocation["many"]) < 300, interval=0)
+    # The partitions go within a few hundred iterations of the event loop, which a timer would miss.
+    while len(consumer.allocation["many"]) == 300:
+        yield gen.moment
     assert consumer.allocation["many"]
     consumer._assignment.topic_recreated("many")
     yield until(lambda: not consumer.allocation["many"])
