@@ -233,7 +233,7 @@ def test_what_isnt_committed_yet_waits():
         consumer = yield impatient(broker, isolation_level="read_committed")
         assert (yield consume(consumer, 1)) == [b"a"]
         assert (yield consumer.consume("t")) == []
-        assert consumer.position("t", 0) == 1 and consumer.lag("t") == {0: 0}
+        assert consumer.position("t", 0) == 1 and consumer.lag("t") == {0: 1}
         broker.cluster.append("t", 0, marker(COMMIT, -1))
         log.stable = None
         assert (yield consume(consumer, 1)) == [b"open"]
