@@ -15,8 +15,8 @@ kafka_python = pytest.importorskip("kafka")
 pytestmark = [pytest.mark.release, pytest.mark.kafka, pytest.mark.timeout(300)]
 
 PARTITIONS = 6
-# auto_offset_reset stays "latest", so a member that misses a committed offset loses records and fails the test.
-OPTIONS = {"heartbeat_interval_ms": 200}
+# With "latest", a member that misses a committed offset loses records and fails the test.
+OPTIONS = {"auto_offset_reset": "latest", "heartbeat_interval_ms": 200}
 
 
 class Member:

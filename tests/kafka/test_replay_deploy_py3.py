@@ -31,13 +31,15 @@ async def handle(record):
     handled.write("%f %d\\n" % (began, record.value))
 
 async def main():
+    # The group skips the history, so only the replay delivers it.
+    options = dict(topics=[topic], auto_offset_reset="latest")
     if kind == "zookeeper":
-        member = kiel.GroupedConsumer([broker], topic, [zookeeper], topics=[topic])
+        member = kiel.GroupedConsumer([broker], topic, [zookeeper], **options)
     elif kind == "consumer":
-        member = kiel.ManagedConsumer([broker], topic, [topic], group_protocol="consumer")
+        member = kiel.ManagedConsumer([broker], topic, group_protocol="consumer", **options)
     else:
         assignor = kiel.RoundRobinProtocol if kind == "eager" else kiel.CooperativeStickyProtocol
-        member = kiel.ManagedConsumer([broker], topic, [topic], membership_protocol=assignor)
+        member = kiel.ManagedConsumer([broker], topic, membership_protocol=assignor, **options)
 
     class Replay(web.RequestHandler):
         async def post(self):

@@ -95,8 +95,8 @@ def test_slow_loop_beside_an_idle_loop_gets_no_starvation_warning(logbook):
 def test_only_the_first_call_for_an_unowned_topic_waits_for_a_later_rebalance(is_first_call):
     async def scenario(shared):
         topics = ["orders", "views"]
-        first = await shared.member(topics=topics, client_id="a")
-        second = await shared.member(topics=topics, client_id="c")
+        first = await shared.member(topics=topics, auto_offset_reset="latest", client_id="a")
+        second = await shared.member(topics=topics, auto_offset_reset="latest", client_id="c")
         await asyncio.sleep(5)
         assert second.allocation == {"orders": [1, 3]}
         if not is_first_call:

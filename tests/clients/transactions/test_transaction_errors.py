@@ -279,7 +279,9 @@ def test_txn_offset_commit_error_retries_aborts_or_fences(name, outcome, protoco
 def check_offsets(cluster, api, name, outcome):
     consumer, producer = yield [input_consumer(cluster, b"a", b"b"), connected_producer(cluster)]
     before = len(cluster.seen("group_coordinator")) + 1
-    cluster.brokers[0].on(api, [Error(code_of(name))])
+    # The consumer first retries without the tag of its group's start.
+    attempts = 2 if name == "OFFSET_METADATA_TOO_LARGE" else 1
+    cluster.brokers[0].on(api, [Error(code_of(name))] * attempts)
     transaction = yield begin_transaction(producer, consumer)
     assert (yield consumer.consume("in")) == [b"a", b"b"]
     if outcome in (RETRIED, REDISCOVERED):
