@@ -23,7 +23,7 @@ def test_unused_topic_is_assigned_but_not_fetched_committed_or_monitored():
         assert set(consumer.allocation) == ALL_TOPICS
         assert set(consumer.metrics()["consumed"]) == set(consumer.committable_offsets) == {"orders"}
         # An application may ask for the lag before it decides to consume.
-        await until(lambda: consumer.lag("clicks") == {0: 1, 1: 1})
+        await until(lambda: consumer.lag("clicks") == {0: 2, 1: 2})
         await consumer.close()
         assert shared.fetched == shared.committed == {"orders"}
 
@@ -60,7 +60,7 @@ def test_process_does_not_use_its_own_dead_letter_topic():
         shared.cluster.create_topic(dead_letters, 2)
         # This member lists the topic in ZooKeeper, because it connects before process() excludes it.
         first = await shared.member()
-        first.subscribe(re.compile(".*"))
+        first.subscribe(sorted(ALL_TOPICS))
         second = kiel.GroupedConsumer(servers.BROKERS, servers.GROUP, servers.ZK_HOSTS, topics=re.compile(".*"))
         running = [each.process(shared.received.append) for each in (first, second)]
         await asyncio.wait_for(second.wait_until_ready(), 30)
@@ -76,7 +76,7 @@ def test_process_does_not_use_its_own_dead_letter_topic():
 
 def test_record_between_readiness_and_the_first_call_is_delivered():
     async def scenario(shared):
-        consumer = await shared.member("orders")
+        consumer = await shared.member("orders", auto_offset_reset="latest")
         shared.produce("views", 1)
         await asyncio.sleep(10)
         assert await consumer.consume("views") == [1]
@@ -87,13 +87,13 @@ def test_record_between_readiness_and_the_first_call_is_delivered():
 def test_explicit_wait_before_any_call_stores_every_permitted_start():
     async def scenario(shared):
         shared.deny("clicks", "fetch", "offset_commit")
-        first = await shared.member()
+        first = await shared.member(auto_offset_reset="latest")
         await first.wait_until_ready()
         assert shared.committed == ALL_TOPICS - {"clicks"}
         assert shared.fetched == set()
         shared.produce("views", 1)
         await first.close()
-        second = await shared.member()
+        second = await shared.member(auto_offset_reset="latest")
         assert await second.consume("views") == [1]
 
     run(scenario)
@@ -166,8 +166,8 @@ def test_recreated_unused_topic_is_read_from_its_beginning_once_it_is_used():
 
 def test_deploy_that_adds_a_topic_skips_nothing_after_its_first_call():
     async def scenario(shared):
-        old = await shared.member("orders")
-        await shared.member("orders", "refunds")
+        old = await shared.member("orders", auto_offset_reset="latest")
+        await shared.member("orders", "refunds", auto_offset_reset="latest")
         await asyncio.sleep(1)
         shared.produce("refunds", 1)
         await old.close()
@@ -178,10 +178,10 @@ def test_deploy_that_adds_a_topic_skips_nothing_after_its_first_call():
 
 def test_new_group_loses_nothing_if_a_partition_moves_before_the_first_call():
     async def scenario(shared):
-        first = await shared.member("orders")
+        first = await shared.member("orders", auto_offset_reset="latest")
         await asyncio.sleep(1)
         shared.produce("refunds", 1)
-        second = await shared.member("orders")
+        second = await shared.member("orders", auto_offset_reset="latest")
         await first.close()
         shared.read(second, "refunds")
         await until(lambda: shared.received == [1, 1, 1])
@@ -191,12 +191,12 @@ def test_new_group_loses_nothing_if_a_partition_moves_before_the_first_call():
 
 def test_topic_that_an_older_group_adds_starts_at_the_end_with_a_warning(logbook):
     async def scenario(shared):
-        first = await shared.member("orders")
+        first = await shared.member("orders", auto_offset_reset="latest")
         await asyncio.sleep(1)
         shared.produce("views", 1)
         await first.close()
         await asyncio.sleep(3600)
-        second = await shared.member("orders")
+        second = await shared.member("orders", auto_offset_reset="latest")
         assert logbook.lines() == []
         assert await second.consume("views", timeout_ms=3000) == []
 
@@ -255,8 +255,8 @@ async def liveness_problems(consumers, seconds):
 
 def test_member_that_reads_nothing_fails_liveness_once_records_are_waiting(logbook):
     async def scenario(shared):
-        broken = await shared.member()
-        working = await shared.member("orders")
+        broken = await shared.member(auto_offset_reset="latest")
+        working = await shared.member("orders", auto_offset_reset="latest")
         shared.produce("clicks", 1)
         assert await liveness_problems([working, broken], 60) == []
         shared.produce("orders", 1)
@@ -324,7 +324,7 @@ def test_infrequent_lag_calls_return_numbers_without_using_the_topics():
             await asyncio.sleep(100)
             shared.produce("clicks", count)
             await asyncio.sleep(10)
-            assert consumer.lag("clicks") == {0: count, 1: count}
+            assert consumer.lag("clicks") == {0: 1 + count, 1: 1 + count}
         assert shared.fetched == shared.committed == {"orders"}
 
     run(scenario)
@@ -332,7 +332,7 @@ def test_infrequent_lag_calls_return_numbers_without_using_the_topics():
 
 def test_manual_commit_stores_the_start_of_a_quiet_topic_in_use(logbook):
     async def scenario(shared):
-        first = await shared.member("orders", "refunds", autocommit=False)
+        first = await shared.member("orders", "refunds", autocommit=False, auto_offset_reset="latest")
         await first.commit_offsets({"orders": {0: 0}})
         assert shared.committed == {"orders"}
         await asyncio.gather(first.commit_offsets({"orders": {1: 0}}), first.commit_offsets())
@@ -340,28 +340,28 @@ def test_manual_commit_stores_the_start_of_a_quiet_topic_in_use(logbook):
         assert shared.committed == {"orders", "refunds"}
         await first.close()
         shared.produce("refunds", 1)
-        await shared.member("refunds", autocommit=False)
+        await shared.member("refunds", autocommit=False, auto_offset_reset="latest")
         await until(lambda: shared.received == [1, 1, 1])
 
     run(scenario)
     logbook.allow("not stored until its first commit")
 
 
-def test_manual_commit_after_wait_until_ready_stores_no_start_of_unused_topics(logbook):
+def test_manual_commit_after_wait_until_ready_stores_no_start_of_unused_topics():
     async def scenario(shared):
         consumer = await shared.member(autocommit=False)
         await consumer.wait_until_ready()
         await consumer.consume("orders")
+        consumer.acknowledge("orders")
         await consumer.commit_offsets()
         assert shared.committed == {"orders"}
 
     run(scenario)
-    logbook.allow("not stored until its first commit")
 
 
 def test_manual_commit_keeps_an_offset_that_another_client_has_set(logbook):
     async def scenario(shared):
-        consumer = await shared.member("views", autocommit=False)
+        consumer = await shared.member("views", autocommit=False, auto_offset_reset="latest")
         async with kiel.Admin(servers.BROKERS) as admin:
             await admin.set_offsets(servers.GROUP, {"views": {0: 0}})
         await consumer.commit_offsets()
@@ -371,11 +371,14 @@ def test_manual_commit_keeps_an_offset_that_another_client_has_set(logbook):
     logbook.expect("skips 1 records")
 
 
-def test_manual_commit_stores_no_start_under_earliest():
+def test_topic_that_an_older_group_adds_is_read_from_its_beginning():
     async def scenario(shared):
-        consumer = await shared.member(topics=["orders"], autocommit=False, auto_offset_reset="earliest")
-        await consumer.commit_offsets()
-        assert shared.committed == set()
+        first = await shared.member("orders")
+        shared.produce("views", 1)
+        await first.close()
+        await asyncio.sleep(3600)
+        second = await shared.member("orders")
+        assert await second.consume("views") == [0, 1]
 
     run(scenario)
 
@@ -383,7 +386,7 @@ def test_manual_commit_stores_no_start_under_earliest():
 def test_denied_start_position_does_not_fail_a_manual_commit(logbook):
     async def scenario(shared):
         shared.deny("refunds", "offset_commit")
-        consumer = await shared.member("orders", "refunds", autocommit=False)
+        consumer = await shared.member("orders", "refunds", autocommit=False, auto_offset_reset="latest")
         await consumer.commit_offsets()
         await consumer.commit_offsets()
         assert shared.committed == {"orders"}
