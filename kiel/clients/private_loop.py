@@ -9,6 +9,12 @@ from tornado import ioloop, netutil
 if sys.version_info >= (3,):
     import asyncio
 
+try:
+    from concurrent.futures import ThreadPoolExecutor
+except RuntimeError:
+    # An exit function is importing kiel, so kiel's own will not run.
+    ThreadPoolExecutor = object  # type: ignore[assignment,misc]
+
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, List  # noqa: F401
 
@@ -64,7 +70,7 @@ def _run_with_asyncio(start):
     started[0].result()
 
 
-class _Executor(concurrent.futures.ThreadPoolExecutor):
+class _Executor(ThreadPoolExecutor):
     """Makes each call, such as a DNS lookup, in a new daemon thread. Python stops the base class's threads at exit."""
 
     def __init__(self):

@@ -205,7 +205,7 @@ def dumped(message):
 @given(message=structures)
 def test_any_message_is_written_as_the_standard_library_does(message):
     """Invariant: the bytes are those of json.dumps with sorted keys; so equal messages have equal bytes, everywhere."""
-    assert to_json(message) == dumped(message)
+    assert outcome(to_json, message) == outcome(dumped, message)
 
 
 @both

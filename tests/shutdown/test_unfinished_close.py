@@ -89,9 +89,9 @@ def warnings_of(kiel_cluster, kiel_zookeeper):
 
 
 @pytest.mark.parametrize("ending", ["close, stop", "stop, close"])
-def test_producer_reports_its_unsent_records(warnings_of, ending):
-    (warning,) = warnings_of("producer", ending)
-    assert "1 unacknowledged records may be lost; " + ADVICE in warning
+def test_producer_sends_its_records_at_exit(warnings_of, kiel_cluster, ending):
+    assert warnings_of("producer", ending) == []
+    assert kiel_cluster.values("bills") == ["book"]
 
 
 @pytest.mark.parametrize("kind", ["grouped", "managed", "subclass"] + ["share"] * six.PY3)

@@ -10,6 +10,7 @@ import subprocess
 import sys
 
 from kiel import Producer, cli
+from kiel.clients.record_timestamps import copied_timestamp
 from tests.support.clients import addresses_of
 from tests.support.embedded import ROOT
 
@@ -97,7 +98,8 @@ def produce_raw_records(cluster, topic, records):
 
     async def main():
         async with Producer(addresses_of(cluster), serializer=bytes) as producer:
-            await asyncio.gather(*[producer.produce(topic, **dict({"partition": 0}, **each)) for each in records])
+            calls = [dict(each, timestamp=copied_timestamp(each.get("timestamp"))) for each in records]
+            await asyncio.gather(*[producer.produce(topic, **dict({"partition": 0}, **each)) for each in calls])
 
     asyncio.run(main())
 

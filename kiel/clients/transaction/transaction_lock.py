@@ -6,7 +6,6 @@ from tornado import gen
 
 from kiel import escaping, futures
 from kiel.exc import KielError, TransactionAbortedError, UsageError
-from kiel.log_once import LogOnce
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Optional, Sequence  # noqa: F401
@@ -57,7 +56,6 @@ class TransactionScope(object):
         self._expected = None  # type: Optional[Block]
         self._is_block = False
         self._is_bound = False
-        self._log_once = LogOnce(log)
 
     def current(self):
         # type: () -> Optional[Block]
@@ -101,7 +99,7 @@ class TransactionScope(object):
 
     def check(self):
         # type: () -> None
-        """Raise UsageError in a task left over from an aborted block; warn once about other code outside the block."""
+        """Raise UsageError in a task left over from an aborted block, and in any code outside the open block."""
         if self._is_bound:
             return
         block = self.current()
@@ -114,11 +112,9 @@ class TransactionScope(object):
                 % self._id
             )
         if self._is_block:
-            self._log_once.warning(
-                "transactional id %s: a record produced outside the transaction block joined the open transaction, "
-                "and is discarded if that aborts; call produce() on the intended transaction, or use a separate "
-                "producer (logged once)",
-                self._id,
+            raise UsageError(
+                "transactional id %s: a record produced outside the transaction block would be discarded if that "
+                "aborts; call produce() on the intended transaction, or use a separate producer" % self._id
             )
 
 

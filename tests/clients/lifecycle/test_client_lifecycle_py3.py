@@ -16,7 +16,7 @@ from tornado import gen, ioloop
 from tornado.ioloop import IOLoop
 
 from kiel import ManagedConsumer, Producer, SingleConsumer
-from kiel.exc import NoBrokersError, UsageError
+from kiel.exc import NoBrokersError, RecordsLostError, UsageError
 from tests.support.clients import REAL_BROKER_TIMEOUTS
 from tests.support.consuming import open_files
 from tests.support.scripted import Late, Never, ScriptedCluster
@@ -238,7 +238,7 @@ def test_close_reports_records_left_on_closed_event_loop(cluster, logbook):
         producer.produce("events", 2)
 
     async def later():
-        with pytest.raises(exc.RecordsLostError, match="at least 2 records"):
+        with pytest.raises(RecordsLostError, match="at least 2 records"):
             await producer.close()
 
     # asyncio.run() would flush the records.

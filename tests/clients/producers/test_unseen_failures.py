@@ -21,6 +21,7 @@ def without_garbage_collector(logbook):
     yield
     gc.enable()
     logbook.allow("records")
+    logbook.allow("has been refused")
 
 
 def partitioner(key, partitions):

@@ -54,14 +54,17 @@ async def test_task_of_aborted_block_can_only_use_its_own_transactions(call, mes
 
 
 @on_asyncio
-async def test_produce_from_task_outside_transaction_block_warns_once(logbook):
+async def test_produce_from_task_outside_transaction_block_is_refused(logbook):
     async def send():
         await producer.produce_many("t", [b"x"])
         await producer.produce("t", b"x")
 
     async def produce_outside_block():
         await opened.wait()
-        await send()
+        with pytest.raises(exc.UsageError, match="outside the transaction block"):
+            await producer.produce_many("t", [b"x"])
+        with pytest.raises(exc.UsageError, match="outside the transaction block"):
+            producer.produce("t", b"x")
 
     with scripted_cluster() as cluster:
         async with producer_of(cluster) as producer, producer_of(cluster, transactional_id="other") as other:
@@ -72,8 +75,7 @@ async def test_produce_from_task_outside_transaction_block_warns_once(logbook):
                 assert logbook.lines() == []
                 opened.set()
                 await task
-        assert len(logbook.expect("outside the transaction block")) == 1
-        assert completed_transactions(cluster) == [("committed", [b"x"] * 4)]
+        assert completed_transactions(cluster) == [("committed", [b"x"] * 2)]
 
 
 @pytest.mark.parametrize("in_child_task", [False, True])
