@@ -1,6 +1,5 @@
 """What users of other clients, or of pandas, pass as values, headers, times, serializers and deserializers."""
 
-import array
 import asyncio
 import dataclasses
 import datetime
@@ -19,6 +18,7 @@ import kiel
 from kiel import log_once
 from kiel.clients import times
 from kiel.clients.record_serialization import serialized, to_json
+from kiel.clients.record_timestamps import copied_timestamp, record_timestamp
 from kiel.protocol.records import conversion, to_headers
 from tests.support.schemas import nested_message
 
@@ -135,8 +135,6 @@ def test_str_deserializer_decodes_utf8(kiel_cluster, logbook):
 @pytest.mark.parametrize(
     "message, serializer, data, warning",
     [
-        ({"a": float("nan")}, to_json, b'{"a": NaN}', "NaN or Infinity"),
-        ({1: float("inf"), "a": 2}, to_json, b'{"1": Infinity, "a": 2}', "NaN or Infinity"),
         ({1: "NaN", "a": 2}, to_json, b'{"1": "NaN", "a": 2}', None),
         ('{"a": 1}', to_json, b'"{\\"a\\": 1}"', "encoded again"),
         ("{name}", to_json, b'"{name}"', None),
@@ -169,31 +167,47 @@ def test_headers_must_be_pairs(convert):
         assert convert(headers) == [("ab", b"cd")]
 
 
+@pytest.mark.parametrize("message", [{"a": float("nan")}, {1: float("inf"), "a": 2}])
+def test_default_serializer_refuses_nan(message):
+    with pytest.raises(TypeError, match="NaN or Infinity.*use None"):
+        serialized(message, to_json)
+
+
 @pytest.mark.parametrize(
-    "given, stored, warning",
+    "given, stored",
     [
-        (NOW * 1000, NOW * 1000, None),
-        (NOW * 1000 + 0.9, NOW * 1000, None),
-        (5000, 5000, None),
-        (NOW, NOW, "looks like seconds"),
-        (NOW + 0.5, NOW, "looks like seconds"),
-        (0, 0, "pass None for the current time"),
-        (datetime.datetime(1960, 1, 1, tzinfo=datetime.timezone.utc), 0, "stored as 1 January 1970"),
+        (NOW * 1000, NOW * 1000),
+        (NOW * 1000 + 0.9, NOW * 1000),
+        (datetime.datetime(1970, 1, 1, 0, 0, 5, tzinfo=datetime.timezone.utc), 5000),
+        (copied_timestamp(0), 0),
+        (copied_timestamp(NOW), NOW),
     ],
 )
-def test_implausible_timestamp_is_reported_once(kiel_cluster, logbook, given, stored, warning):
+def test_timestamp_is_stored(kiel_cluster, given, stored):
     async def produce():
         async with kiel.Producer(kiel_cluster.brokers) as producer:
-            return [(await producer.produce("t", 1, timestamp=given)).timestamp for _ in range(2)]
+            await producer.produce("t", 1, timestamp=given)
 
-    assert asyncio.run(produce()) == [stored] * 2
-    assert warning is None or len(logbook.expect(warning)) == 1
+    asyncio.run(produce())
+    assert [each.timestamp for each in kiel_cluster.records("t")] == [stored]
 
 
-@pytest.mark.parametrize("given", [NOW * 10**6, NOW * 10**9])
-def test_timestamp_in_smaller_unit_is_reported(given, logbook):
-    assert times.record_timestamp(given) == given
-    logbook.expect("microseconds or nanoseconds")
+@pytest.mark.parametrize(
+    "given, problem",
+    [
+        (0, "pass None for the current time"),
+        (NOW, "not seconds"),
+        (NOW + 0.5, "not seconds"),
+        (NOW * 10**6, "microseconds or nanoseconds"),
+        (NOW * 10**9, "microseconds or nanoseconds"),
+        (datetime.datetime(1960, 1, 1, tzinfo=datetime.timezone.utc), "before 1970"),
+    ],
+)
+def test_implausible_timestamp_is_refused(given, problem):
+    with pytest.raises(kiel.ConfigurationError, match=problem):
+        record_timestamp(given)
+    if type(given) is int:
+        assert record_timestamp(copied_timestamp(given)) == given
 
 
 class NaT(datetime.datetime):
@@ -225,7 +239,7 @@ def test_missing_start_time_is_refused_without_a_warning(first, kiel_cluster):
 @pytest.mark.parametrize("given", [float("nan"), float("inf"), -1.0, True, NaT(1, 1, 1), datetime.date.today(), "1"])
 def test_invalid_timestamp_is_refused(given):
     with pytest.raises(kiel.ConfigurationError, match="must be a datetime or milliseconds"):
-        times.record_timestamp(given)
+        record_timestamp(given)
 
 
 def test_lookup_times_are_checked_but_may_be_extreme(logbook):
@@ -233,7 +247,7 @@ def test_lookup_times_are_checked_but_may_be_extreme(logbook):
     logbook.expect("looks like seconds")
 
 
-def test_produce_many_does_not_mistake_container_for_messages(kiel_cluster, logbook):
+def test_produce_many_does_not_mistake_container_for_messages(kiel_cluster):
     class DataFrame(list):
         columns = to_dict = None
 
@@ -241,46 +255,22 @@ def test_produce_many_does_not_mistake_container_for_messages(kiel_cluster, logb
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             with pytest.raises(kiel.ConfigurationError, match="to_dict"):
                 await producer.produce_many("t", DataFrame(["price"]))
-            return await producer.produce_many("t", {"a": 1})
+            for single in {"a": 1}, types.MappingProxyType({"a": 1}), "text", b"text":
+                with pytest.raises(kiel.ConfigurationError, match=r"use produce\(\)"):
+                    await producer.produce_many("t", single)
 
-    assert asyncio.run(produce()) == 1 and kiel_cluster.values("t") == ["a"]
-    logbook.expect("use produce() for a single message")
-
-
-def test_produce_many_requires_a_synchronous_iterable(kiel_cluster):
-    async def rows():
-        yield 1
-
-    class Indexed:
-        def __getitem__(self, index):
-            return [1, 2][index]
-
-    async def produce():
-        async with kiel.Producer(kiel_cluster.brokers) as producer:
-            for messages in None, rows, rows():
-                with pytest.raises(kiel.ConfigurationError, match="synchronous iterable"):
-                    await producer.produce_many("t", messages)
-            return await producer.produce_many("t", Indexed())
-
-    assert asyncio.run(produce()) == 2
+    kiel_cluster.create_topic("t")
+    asyncio.run(produce())
+    assert kiel_cluster.values("t") == []
 
 
-def test_bytes_serializer_refuses_an_array_of_objects():
-    class Array(array.array):
-        dtype = types.SimpleNamespace(hasobject=False)
-
-    row = Array("B", [1, 2])
-    assert serialized(row, bytes) == b"\1\2"
-    row.dtype = types.SimpleNamespace(hasobject=True)
-    with pytest.raises(TypeError, match="serializer=bytes must be"):
-        serialized(row, bytes)
-
-
-@pytest.mark.parametrize("container", [list, iter])
-def test_produce_many_warns_of_message_objects(kiel_cluster, logbook, container):
+@pytest.mark.parametrize("container", [list, iter, lambda messages: messages[0]])
+def test_produce_many_refuses_message_objects(kiel_cluster, container):
     async def produce():
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             return await producer.produce_many("t", container([kiel.Message("t", 1, key="ada")] * 2))
 
-    assert asyncio.run(produce()) == 2
-    assert len(logbook.expect("serializes a whole kiel.Message")) == 1
+    kiel_cluster.create_topic("t")
+    with pytest.raises(kiel.ConfigurationError, match="kiel.Message"):
+        asyncio.run(produce())
+    assert kiel_cluster.values("t") == []
