@@ -4,6 +4,8 @@ import asyncio
 import gc
 import tracemalloc
 
+import pytest
+
 import kiel
 from kiel import clock
 from kiel.testing import EmbeddedCluster
@@ -75,8 +77,9 @@ async def test_probes_pass_during_hold(kiel_cluster, logbook):
     logbook.expect(ERROR)
 
 
+@pytest.mark.slow
 @async_test
-async def test_1000_held_partitions_keep_no_records(logbook):
+async def test_1000_held_partitions_keep_no_records_and_rarely_fetch(logbook):
     size = 30000
 
     def deserializer(data):
@@ -90,8 +93,7 @@ async def test_1000_held_partitions_keep_no_records(logbook):
             cluster.produce("t", b"x" * size, partition=partition, serializer=bytes)
         tracemalloc.start()
         try:
-            options = dict(prefetch_bytes=2**21, retry_backoff_ms=60000, retry_backoff_max_ms=60000)
-            consumer = await single_consumer(cluster, deserializer=deserializer, **options)
+            consumer = await single_consumer(cluster, deserializer=deserializer, prefetch_bytes=2**21)
             while len(held(consumer)) < 1000:
                 assert await consumer.consume("t", timeout_ms=500) == []
             gc.collect()
@@ -101,5 +103,7 @@ async def test_1000_held_partitions_keep_no_records(logbook):
         assert used < 1000 * size / 2
         cluster.produce("t", 7, partition=1000)
         assert await take(consumer, 1) == [7]
+        assert await consumer.consume("t", timeout_ms=3000) == []
+        assert sum(each["fetches"] for each in consumer.metrics()["consumed"]["t"].values()) < 1500
         await consumer.close()
     assert len(logbook.expect(ERROR)) == 1
