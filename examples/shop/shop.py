@@ -29,7 +29,6 @@ class Shop(object):
                 common,
                 topics=["orders"],
                 allocator_fn=kiel.steady_allocator,
-                auto_offset_reset="earliest",
                 on_error=rejects.add_undecodable,
             )
             return kiel.GroupedConsumer(brokers, group, zk_hosts, **settings)
