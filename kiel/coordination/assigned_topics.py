@@ -87,7 +87,9 @@ class AssignedTopics(object):
             self._settled = set(group.subscription.topics)
         elif verdict.word(result) == "refused" and getattr(result, "name", None) != "GROUP_ID_NOT_FOUND":
             text = "group %s cannot be described, so this member may be ready before an added topic is assigned: %s"
-            self._log_once.warning(text, group.name, result, key=group.name)
+            # Under "earliest", a late assignment skips no record. A ShareConsumer has no such setting.
+            if getattr(group.client, "auto_offset_reset", None) != "earliest":
+                self._log_once.warning(text, group.name, result, key=group.name)
             self._settled = set(group.subscription.topics)
         else:
             # The member's heartbeats find a new coordinator, or rejoin.

@@ -38,22 +38,23 @@ def test_later_topics_do_not_delay_the_wait(rooms, kind, logbook):
 
 @pytest.mark.embedded
 @pytest.mark.parametrize("error", ["COORDINATOR_LOAD_IN_PROGRESS", "TOPIC_AUTHORIZATION_FAILED"])
-def test_member_without_partitions_is_ready_despite_a_failed_description(rooms, error, logbook):
+@pytest.mark.parametrize("policy", ["earliest", "latest"])
+def test_member_without_partitions_is_ready_despite_a_failed_description(rooms, error, policy, logbook):
     async def scenario():
         rooms.cluster.track_requests()
         async with await rooms.consumer("KIP-848", topics=["a"]) as first:
             await first.wait_until_ready()
             assert not rooms.cluster.requests("consumer_group_describe")
             rooms.cluster.push_errors("consumer_group_describe", [error])
-            async with await rooms.consumer("KIP-848", topics=["a"]) as second:
+            async with await rooms.consumer("KIP-848", topics=["a"], auto_offset_reset=policy) as second:
                 await second.wait_until_ready()
                 assert not second.allocation
 
     rooms.run(scenario)
-    if error == "TOPIC_AUTHORIZATION_FAILED":
-        logbook.expect("cannot be described")
-    else:
+    if error == "COORDINATOR_LOAD_IN_PROGRESS":
         assert len(rooms.cluster.requests("consumer_group_describe")) > 1
+    elif policy == "latest":
+        logbook.expect("cannot be described")
 
 
 @pytest.mark.embedded
