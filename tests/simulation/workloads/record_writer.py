@@ -228,7 +228,11 @@ class RecordWriter:
 
     async def flush(self, timeout_ms=None):
         earlier = list(self._pending.items())
-        await self._target.flush(timeout_ms)
+        try:
+            await self._target.flush(timeout_ms)
+        except kiel.RecordsLostError as error:
+            # The Future of a failed record was cancelled. The flush has still waited for every record.
+            self._process.log(f"continues after {error!r}")
         for future, subject in earlier:
             if isinstance(subject, Messages):
                 subject.flushed_count = min(subject.flushed_count, len(subject.records))
