@@ -171,7 +171,7 @@ def _last_batch(earlier_events, process):
 
 
 def latest_start_is_committed(history):
-    """Manual: "a member commits its start position before it is ready".
+    """Manual: "A member commits each start position before it is ready".
 
     Manual: "If a rebalance rejects that commit, kiel retries it with backoff".
     """

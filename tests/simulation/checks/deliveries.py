@@ -137,8 +137,8 @@ def invalid_records_are_reported(history):
 def every_record_is_acknowledged(history):
     """A seek or an offset reset may skip records. start_positions.py limits what "latest" skips.
 
-    Manual: "a new consumer group skips a topic's existing records".
-    Manual: "Retention and unclean leader elections also delete records".
+    Manual: "skips its existing records".
+    Manual: "No client can prevent retention or an unclean leader election from deleting records".
     """
     for partition in partitions(history):
         acknowledged = {event.record_id for event in partition.events if event.kind == events.ACKNOWLEDGED}
