@@ -90,7 +90,7 @@ def test_aborted_input_is_not_processed(kafka, has_prefetched, logbook):
                 await transaction.abort()
             async with producer.transaction():
                 await producer.produce(name, "committed")
-        consumer = kiel.ManagedConsumer(kafka.bootstrap, name, [name], auto_offset_reset="earliest")
+        consumer = kiel.ManagedConsumer(kafka.bootstrap, name, [name], isolation_level="read_uncommitted")
         if has_prefetched:
             await consumer.connect()
             await consumer.wait_until_ready()

@@ -35,7 +35,6 @@ LATE_JOIN = "late JoinGroup"  # the group instance id; the request had no member
 LATE_HEARTBEAT_JOIN = "late KIP-848 join"  # the process; it had already closed the request's connection
 DISCOVERED = "has the metadata"  # the process and the topic
 UNLISTED = "unlisted"  # a stale metadata response omitted the partition with this index
-STALE_END = "stale end offset"  # the process and the partition for which an isolated leader reported it
 STALE_SESSION = "stale session"  # the process whose heartbeat an isolated coordinator accepted
 OLD_TOPIC_ID = "old topic id"  # the process that received it in a stale metadata response
 FROZEN = "frozen"  # the process

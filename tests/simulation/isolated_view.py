@@ -64,10 +64,6 @@ class IsolatedView:
                     if call.api == "fetch":
                         topic.partitions.remove(each)
 
-    def is_behind(self, tp):
-        """Whether the broker's log of the partition ends before that of its successor."""
-        return self._state.log(*tp).end < self._broker.cluster.log(*tp).end
-
     def _coordinates(self, kind, key):
         return key is not None and not self._node.coordinator_error(kind, key)
 

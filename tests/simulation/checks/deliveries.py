@@ -6,7 +6,7 @@ import math
 from tests.simulation import consumer_events as events
 from tests.simulation.checks.commits import IMMEDIATE_SECONDS, is_undisturbed
 from tests.simulation.checks.partition_history import BEGINNING, partitions
-from tests.simulation.history import ABORTED, APPLIED, LATE_HEARTBEAT_JOIN, REMOVED, STALE_END, STALE_SESSION, Violation
+from tests.simulation.history import ABORTED, APPLIED, LATE_HEARTBEAT_JOIN, REMOVED, STALE_SESSION, Violation
 
 _COMMITS = (events.STORED, events.STORED_LATE, events.SAVED)
 
@@ -175,7 +175,6 @@ def bounded_reads_end_at_their_offsets(history):
     """A bounded loop delivers every record before its end, unless log truncation removes some meanwhile.
 
     Manual: "An out-of-range position or log truncation is handled as in any other read".
-    Manual: "An isolated leader reports old end offsets".
     """
     for partition in partitions(history):
         limits = {}
@@ -186,8 +185,6 @@ def bounded_reads_end_at_their_offsets(history):
                 if event.offset >= limits[event.process]:
                     yield Violation("bounded read passed its end", _describe(partition, event))
             elif event.kind == events.REACHED and not partition.was_truncated(event.since, event.time):
-                if (event.process, event.tp) in history.subjects(STALE_END, event.since, event.time):
-                    continue
                 yield APPLIED
                 version = sum(each.time < event.time for each in partition.truncations)
                 wanted = partition.records_before(event.offset)[version][-1:]

@@ -3,7 +3,7 @@
 import itertools
 
 from tests.simulation.checks.share_locks import APPLICATION_FAULTS
-from tests.simulation.history import ABORTED, APPLIED, FAULT, OLD_TOPIC_ID, STALE_END, UNLISTED, Violation
+from tests.simulation.history import ABORTED, APPLIED, FAULT, OLD_TOPIC_ID, UNLISTED, Violation
 from tests.simulation.table_history import (
     CATCH_UP,
     CONNECT,
@@ -17,8 +17,6 @@ from tests.simulation.table_history import (
 
 # Held requests, lost responses and backoff can outlast their fault by this long.
 FAULT_EFFECT_SECONDS = 8
-# A table leaves an isolated leader within this time, whatever its long polls.
-ISOLATION_SECONDS = 55
 # A wait needs a few round trips, but no long poll.
 MAX_WAIT_SECONDS = 1.5
 # on_change starts a few event loop iterations after its update is visible.
@@ -96,11 +94,6 @@ def _was_misled(history, run, reader, wait):
     return wait.call == CATCH_UP and is_outdated and reader.name in history.subjects(OLD_TOPIC_ID, wait.start, wait.end)
 
 
-def _stale_partitions(history, reader, start, end):
-    """Manual: "An isolated leader reports old end offsets"."""
-    return {tp[1] for process, tp in history.subjects(STALE_END, start, end) if process == reader.name}
-
-
 def _loaded(reader):
     return [each for each in reader.snapshots if INCARNATION in each.contents]
 
@@ -109,8 +102,6 @@ def _loaded(reader):
 def tables_serve_one_complete_load(history, run, reader):
     """The contents come from one incarnation of the topic, and have no aborted or uncommitted value."""
     for snapshot in reader.snapshots:
-        if _stale_partitions(history, reader, snapshot.time - ISOLATION_SECONDS, snapshot.time):
-            continue
         yield APPLIED
         text = f"{reader.name} had {snapshot.contents} at {snapshot.time:.3f}"
         incarnation = snapshot.contents.get(INCARNATION)
@@ -144,14 +135,13 @@ def waits_return_with_their_writes(history, run, reader):
     """A later incarnation includes all that remains of a write. wait_for() needs a table that knows its incarnation.
 
     Manual: "once it notices the new topic. Until then, wait_for() may return early".
-    Manual: "catch_up() misses a new partition if the broker that it asks does not list it yet".
+    Manual: "catch_up() misses a new partition if the brokers that it asks do not list it yet".
     """
     for wait in (each for each in reader.waits if INCARNATION in (each.contents or ())):
         if _was_misled(history, run, reader, wait):
             continue
         incarnation = run.incarnation_at(wait.start)
-        hidden = _stale_partitions(history, reader, wait.start, wait.end)
-        hidden.update(history.subjects(UNLISTED, wait.start, wait.end))
+        hidden = history.subjects(UNLISTED, wait.start, wait.end)
         writes = [each for each in _writes(run, incarnation, wait.start) if each.partition not in hidden]
         if wait.call == WAIT_FOR:
             incarnation = wait.write.incarnation
@@ -177,7 +167,7 @@ def catch_up_returns_with_deletions(history, run, reader):
         incarnation = run.incarnation_at(wait.start)
         if incarnation != run.incarnation_at(wait.end) or history.subjects(UNLISTED, wait.start, wait.end):
             continue
-        if _was_misled(history, run, reader, wait) or _stale_partitions(history, reader, wait.start, wait.end):
+        if _was_misled(history, run, reader, wait):
             continue
         for key, value in _expected(run, reader, wait.start).items():
             writes = [each for each in run.by_key[incarnation, key] if each.written_at <= wait.end]

@@ -8,7 +8,7 @@ from tests.simulation.broker import PORT
 from tests.simulation.checks.wrong_broker import ISOLATED, MISROUTED, STALL_APIS, STALLED_AT
 from tests.simulation.faults.broker import elect_successors, rejoin
 from tests.simulation.faults.scope import duration, registered
-from tests.simulation.history import STALE_END, STALE_SESSION, UNLISTED
+from tests.simulation.history import STALE_SESSION, UNLISTED
 from tests.simulation.isolated_view import IsolatedView
 
 # A client that sends no further request for this long has stopped waiting for the broker.
@@ -49,11 +49,6 @@ def _note_stale_answer(world, channel, call, response):
     process = channel.connection.socket.process.name
     if call.api == "heartbeat" and not response.error_code:
         world.history.mark(STALE_SESSION, process)
-    elif call.api == "offset":
-        for topic in response.topics:
-            for each in topic.partitions:
-                if not each.error_code and view.is_behind((topic.name, each.partition_index)):
-                    world.history.mark(STALE_END, (process, (topic.name, each.partition_index)))
     elif call.api == "metadata":
         for topic in response.topics:
             for index in range(len(topic.partitions), len(world.cluster.state.topics.get(topic.name, ()))):

@@ -104,8 +104,7 @@ class Reader(PollLoops):
     async def _read_until(self, topic):
         state = self.world.cluster.state
         since = self.world.now()
-        reads_committed = self.world.settings.consumer["isolation_level"] == "read_committed"
-        ends = {each: state.log(topic, each).visible_end(reads_committed) for each in state.topics[topic]}
+        ends = {each: state.log(topic, each).end for each in state.topics[topic]}
         # A loop waits for an offset that it was given, even if log truncation has removed it.
         is_explicit = self.random.random() < 0.7 and not replaces_records(self.world)
         if is_explicit:
