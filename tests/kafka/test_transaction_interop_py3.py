@@ -101,7 +101,7 @@ async def run_steps(steps, topic, writers):
 @pytest.mark.parametrize("a, b", [("kiel", "kiel"), ("kiel", "java"), ("librdkafka", "kiel"), ("java", "librdkafka")])
 def test_all_clients_read_only_committed_records_of_interleaved_transactions(kafka, topic, others, a, b):
     async def read_with_kiel(count):
-        single = await consumer_of(kafka, isolation_level="read_committed")
+        single = await consumer_of(kafka)
         managed = await member_of(kafka, "%s-%d" % (topic, count), [topic], isolation_level="read_committed")
         found = [await gathered(single, topic, count), await gathered(managed, topic, count, start=None)]
         # No further records are delivered.
@@ -186,12 +186,12 @@ def test_kafka_consumer_groups_tool_shows_transactional_offset_commit(kafka, top
     assert (row["TOPIC"], row["CURRENT-OFFSET"], row["LOG-END-OFFSET"]) == (topic, "3", "6")
 
 
-def test_read_committed_lag_ends_at_last_stable_offset(kafka, topic):
+def test_read_committed_lag_counts_an_open_transaction(kafka, topic):
     async def main():
         producer = Producer(kafka.bootstrap, transactional_id=topic)
         await producer.connect()
-        committed = await consumer_of(kafka, isolation_level="read_committed")
-        uncommitted = await consumer_of(kafka)
+        committed = await consumer_of(kafka)
+        uncommitted = await consumer_of(kafka, isolation_level="read_uncommitted")
         async with producer.transaction():
             await producer.produce_many(topic, [1, 2])
         # The committed transaction ends with a marker at offset 2.
@@ -199,11 +199,11 @@ def test_read_committed_lag_ends_at_last_stable_offset(kafka, topic):
         await producer.produce_many(topic, [3, 4, 5])
         assert await gathered(uncommitted, topic, 5) == [1, 2, 3, 4, 5]
         assert await gathered(committed, topic, 1, max_records=1) == [1]
-        assert committed.lag(topic) == {0: 2}
+        assert committed.lag(topic) == {0: 5}
         assert await committed.consume(topic) == [2]
         while committed.position(topic, 0) != 3:
             assert await committed.consume(topic) == []
-        assert committed.lag(topic) == uncommitted.lag(topic) == {0: 0}
+        assert (committed.lag(topic), uncommitted.lag(topic)) == ({0: 3}, {0: 0})
         assert uncommitted.position(topic, 0) == 6
         await transaction.abort()
         async with producer.transaction():
