@@ -8,14 +8,13 @@ import sys
 import pytest
 from tornado import gen, ioloop
 
-from kiel.exc import BrokerError
 from tests.kafka.test_grouped import produce
 from tests.support import admin, needs, process
 from tests.support.clients import grouped_member_of, member_of
 from tests.support.kafka import KafkaServers
 from tests.support.loop import on_loop
 from tests.support.managing import App
-from tests.support.waiting import failure, until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -91,38 +90,44 @@ def test_group_migrates_to_managed_consumer_and_back_without_redelivery(kafka, z
     )
 
 
-@pytest.mark.parametrize("kinds", [("grouped", "managed"), ("managed", "grouped")], ids="-then-".join)
 @on_loop(timeout=110)
-def test_grouped_consumer_fails_when_managed_consumer_uses_same_group(kafka, zookeeper, logbook, kinds):
-    """A GroupedConsumer in a ManagedConsumer's group handles duplicates and raises an error. No record is lost."""
-    topic = "%s-then-%s" % kinds
-    group = topic
+def test_rolling_move_to_managed_consumer_and_rollback(kafka, zookeeper, logbook):
+    """A GroupedConsumer repeats only the records that it handles before its first rejected commit."""
+    topic = group = "rolling"
     kafka.create_topic(topic, partitions=4)
-    joins = {
-        "grouped": lambda: grouped_member_of(kafka, zookeeper, group, [topic]),
-        "managed": lambda: member_of(kafka, group, [topic]),
-    }
-    yield produce(kafka, topic, range(40))
-    apps = {}
-    for kind in kinds:
-        apps[kind] = App((yield joins[kind]()), topic)
-        yield until(lambda: len(apps[kind].share) == 4)
-        yield until(lambda: len(apps[kinds[0]].handled) >= 40)
-    # Otherwise the GroupedConsumer could start after the other member has committed the new records.
-    yield until(lambda: None not in [apps["grouped"].consumer.position(topic, number) for number in range(4)])
-    yield produce(kafka, topic, range(40, 80))
-    error = yield failure(apps["grouped"].ended)
-    assert isinstance(error, BrokerError)
-    logbook.expect("no broker-coordinated consumer")
-    yield until(lambda: set(range(40, 80)) <= set(apps["managed"].values))
-    assert set(apps["grouped"].values) | set(apps["managed"].values) == set(range(80))
-    # The final commit is retried until its deadline. A short close() timeout would also limit the rest of the shutdown.
-    apps["grouped"].consumer._group.ownership._commit_seconds = 0.5
-    yield apps["grouped"].consumer.close()
-    yield apps["managed"].stop()
-    assert admin.committed(kafka.port(1), group, topic, range(4)) == dict.fromkeys(range(4), 20)
-    logbook.allow("no broker-coordinated consumer")
-    logbook.expect("commit failed before partitions were revoked")
+
+    @gen.coroutine
+    def handle(values):
+        yield produce(kafka, topic, values)
+        ends = dict.fromkeys(range(4), (values[-1] + 1) // 4)
+        yield until(lambda: admin.committed(kafka.port(1), group, topic, range(4)) == ends, interval=0.1)
+
+    @gen.coroutine
+    def supersede(app, values):
+        yield until(lambda: None not in [app.consumer.position(topic, number) for number in range(4)])
+        yield handle(values)
+        yield until(lambda: app.consumer.health()["state"] == "superseded")
+
+    old = App((yield grouped_member_of(kafka, zookeeper, group, [topic])), topic)
+    yield handle(range(20))
+    new = App((yield member_of(kafka, group, [topic])), topic)
+    yield new.consumer.wait_until_ready()
+    yield supersede(old, range(20, 24))
+    yield handle(range(24, 40))
+    yield old.stop()
+
+    restored = App((yield grouped_member_of(kafka, zookeeper, group, [topic])), topic)
+    yield restored.consumer.wait_until_ready()
+    yield supersede(restored, range(40, 44))
+    yield handle(range(44, 60))
+    yield new.stop()
+    yield handle(range(60, 80))
+    yield restored.stop()
+
+    assert sorted(value for value in old.values if value not in range(20, 24)) == list(range(20))
+    assert sorted(new.values) == list(range(20, 60))
+    assert sorted(value for value in restored.values if value not in range(40, 44)) == list(range(60, 80))
+    assert len(logbook.expect("the group has members in Kafka")) == 2
 
 
 @pytest.mark.release

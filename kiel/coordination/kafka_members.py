@@ -1,0 +1,68 @@
+"""Waits until a ZooKeeper group's id has no members in Kafka, which rejects everyone else's commits while it has."""
+
+from tornado import gen
+
+from kiel import escaping
+from kiel.coordination.offsets import LANE
+from kiel.exc import KielError
+from kiel.groups import verdict
+from kiel.log_once import LogOnce
+from kiel.protocol import errors
+from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest
+from kiel.protocol.describe_groups import DescribeGroupsRequest
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any  # noqa: F401
+
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.protocol.schema import Request  # noqa: F401
+
+log = escaping.logger(__name__)
+
+CHECK_SECONDS = 1.0
+
+EMPTY = "Empty"
+DEAD = "Dead"
+
+# Kafka 3.7 to 3.9 advertises ConsumerGroupDescribe even when it is disabled.
+_NO_SUCH_GROUP = "GROUP_ID_NOT_FOUND", "UNSUPPORTED_VERSION"
+
+
+@gen.coroutine
+def until_gone(group):
+    # type: (GroupContext) -> Any
+    """Return when the members have left, or the consumer is closing. A trial commit could move their offsets back."""
+    log_once = LogOnce(log)
+    while True:
+        yield group.tasks.sleep_unless_closing(CHECK_SECONDS)
+        if group.client.closing:
+            return
+        broker_id = group.member.coordinator_id
+        if broker_id is None:
+            continue
+        try:
+            state = yield _state(group, broker_id, DescribeGroupsRequest(groups=[group.name]))
+            if state == DEAD and group.client.cluster.spoken_by_all(ConsumerGroupDescribeRequest.key) is not None:
+                # DescribeGroups does not know a group of the consumer protocol (KIP-848).
+                state = yield _state(group, broker_id, ConsumerGroupDescribeRequest(group_ids=[group.name]))
+        except KielError as error:
+            if verdict.word(error) == "refused":
+                log_once.warning("group %s: cannot check whether its members in Kafka have left: %s", group.name, error)
+            elif verdict.reaction(error) == errors.FIND_COORDINATOR:
+                group.member.set_coordinator(None)
+            continue
+        if state in (EMPTY, DEAD):
+            return
+
+
+@gen.coroutine
+def _state(group, broker_id, request):
+    # type: (GroupContext, int, Request) -> Any
+    """Return the group's state, which is DEAD if this request does not know the group."""
+    results = yield group.client.send({broker_id: request}, lane=LANE)
+    result = results[broker_id]
+    if getattr(result, "name", None) in _NO_SUCH_GROUP:
+        raise gen.Return(DEAD)
+    if isinstance(result, KielError):
+        raise result
+    raise gen.Return(result.group_state)
