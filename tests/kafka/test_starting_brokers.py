@@ -78,9 +78,9 @@ def test_handover_skips_nothing_and_a_new_group_replays_nothing(version, servers
     yield restart_without_controller(kafka, zookeeper)
     yield [app.stop() for app in leaving]
     yield all_own(staying, PARTITIONS)
-    # A new group takes more recent records for new ones.
+    # Under "latest", a new group takes more recent records for new ones.
     yield gen.sleep(CLOCK_SKEW_MS / 1000.0)
-    new = yield member("new")
+    new = yield member("new", auto_offset_reset="latest")
     yield until(lambda: all(app.consumer.coordinator_id is None for app in staying), 30)
     zookeeper.delete("/controller")
 
