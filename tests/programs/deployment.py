@@ -102,7 +102,7 @@ class Deployment:
     async def _run_steps(self):
         seen = self._seen
         self._cluster.on_request.append(self._note_fetch)
-        # A new group skips these records.
+        # These records precede the group's first member.
         self._produce(10)
         await asyncio.sleep(STEP_SECONDS)
         await asyncio.gather(self._start_instance(), self._start_instance())

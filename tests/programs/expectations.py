@@ -21,7 +21,7 @@ STALL_REPORTS = (
 
 
 def no_record_is_lost(row, seen):
-    lost = [record for record in _new_records(seen) if not record.handled_at]
+    lost = [record for record in _due_records(row, seen) if not record.handled_at]
     if lost and not _may_skip(row, seen, lost):
         yield f"lost {_describe(lost)}"
 
@@ -45,7 +45,7 @@ def no_record_is_repeated(row, seen):
 
 
 def _most_deliveries(row, seen, record):
-    if record.produced_at < seen.ready_at:
+    if not _is_due(row, seen, record):
         return 0
     if row.event != "long_stall":
         return 1
@@ -56,7 +56,7 @@ def _most_deliveries(row, seen, record):
 
 
 def transactions_write_each_record_once(row, seen):
-    wrong = [record for record in _new_records(seen) if record.output_count != 1]
+    wrong = [record for record in _due_records(row, seen) if record.output_count != 1]
     if row.commits == "transactions" and wrong:
         yield f"the output lacks or repeats {_describe(wrong)}"
 
@@ -73,7 +73,7 @@ def _delay(row, seen, record):
     is_in_added_partition = record.partition >= servers.ALL_PARTITION_COUNTS[record.topic]
     if is_in_added_partition or row.event in ("backlog", "long_stall"):
         return record.handled_at[0] - max(record.produced_at, seen.event_ended_at)
-    return record.handled_at[0] - record.produced_at
+    return record.handled_at[0] - max(record.produced_at, seen.ready_at)
 
 
 def _longest_delay(row, topic=None):
@@ -132,14 +132,17 @@ def _reports_stall(row, seen, message):
 
 
 def _reports_start_without_commit(row, seen, warning):
-    """With autocommit=False and no commit yet, a member cannot know whether the group has read what it skips."""
-    if row.commits == "automatic" or SKIP_WARNING not in warning.text:
-        return False
-    return row.commits == "never" or warning.time < seen.ready_at
+    """Without commits, a member cannot know whether the group has read what it skips."""
+    return row.commits == "never" and SKIP_WARNING in warning.text
 
 
-def _new_records(seen):
-    return [record for record in seen.records if record.produced_at >= seen.ready_at]
+def _due_records(row, seen):
+    return [record for record in seen.records if _is_due(row, seen, record)]
+
+
+def _is_due(row, seen, record):
+    """A program without commits asks for "latest", which skips what was produced before it started."""
+    return row.commits != "never" or record.produced_at >= seen.ready_at
 
 
 def _describe(records):
