@@ -56,6 +56,8 @@ class OffsetResets:
 
     def expect_start(self, process, tp, timestamp):
         self._starts[process, tp] = timestamp
+        # A lookup of the beginning is then no replay of that position.
+        self._beyond_end.pop((process, tp), None)
 
     def _observe_event(self, process, event):
         """A seek or a saved offset ends the reasons for a lookup."""
