@@ -74,7 +74,8 @@ def _run(client: str, job: Dict[str, Any]) -> Run:
 
 
 def _producer(stack: Stack, **settings: Any) -> Any:
-    return kiel.BlockingProducer(stack.broker, compression=stack.compression, **settings)
+    settings.update(compression=stack.compression)
+    return kiel.BlockingProducer(stack.broker, **settings)
 
 
 def _create_topic(stack: Stack, backlog: int, batch_size: int) -> str:

@@ -31,7 +31,7 @@ def detect(connection):
     layout = yield ask_metadata(connection)
     if not layout.is_version_0:
         raise gen.Return((yield handshake.ask_versions(connection)))
-    request = FetchRequest(topics=[], max_wait_ms=0, min_bytes=0)
+    request = FetchRequest(topics=[], max_wait_ms=0, min_bytes=0)  # type: Any
     request.response = _FetchLayout
     connection.set_handshake_client_id(FETCH_CLIENT_ID)
     layout = yield connection.transmit(request, 1)
@@ -41,7 +41,7 @@ def detect(connection):
 def ask_metadata(connection):
     # type: (Connection) -> Any
     """Return a Future of the layout of the response to Metadata version 1. An old broker lists all of its topics."""
-    request = MetadataRequest(topics=[])
+    request = MetadataRequest(topics=[])  # type: Any
     request.response = _MetadataLayout
     return connection.transmit(request, 1)
 
