@@ -26,6 +26,7 @@ EXAMPLES = (
     "groups lag billing --watch",
     "groups reset billing --to 2h --dry-run",
     "groups reset billing --offsets orders:0=1200,1=1180",
+    "groups skip billing orders:2=1200",
     "groups copy-offsets --zookeeper localhost:2181",
     "groups copy-offsets billing --zookeeper localhost:2181",
     "groups copy-offsets billing --zookeeper zk1:2181 --zookeeper-connect zk1:2181/kafka",

@@ -55,7 +55,8 @@ class ProcessingEvent(NamedTuple):
     """The outcome of a record, or of one attempt at it, in ``process()``.
 
     ``kind`` is "done"; "failed" or "timed_out" for an attempt; "put_off" when the record was sent to a retry topic;
-    "dead_lettered" when it was sent to the dead-letter topic; or "skipped" when `on_failure` is "skip" or a callback.
+    "dead_lettered" when it was sent to the dead-letter topic; or "skipped" when `on_failure` is "skip" or a callback,
+    or after ``kiel groups skip``.
 
     ``attempts`` is the number of failed attempts so far. ``seconds`` is the duration of this attempt, or None if the
     event is not an attempt. ``error`` is the exception, or None.
@@ -175,7 +176,7 @@ class BreakerLog:
         self._log_once = LogOnce(log, BREAKER_WARNING_SECONDS)
         self._expiry_logged_for: Optional[float] = None
 
-    def failed(self, error: BaseException, is_outage: bool) -> None:
+    def failed(self, error: BaseException, is_outage: bool, skip_advice: str = "") -> None:
         """Call this after each handler failure. `is_outage` means that it is one of the ``outage_errors``."""
         breaker = self._breaker
         now = clock.now()
@@ -191,12 +192,13 @@ class BreakerLog:
             advice += ", or add the error to dont_retry" if breaker.can_expire else _BREAKER_SETTINGS
             log.warning(
                 "group %s: circuit breaker open for %d s because no record succeeds; retrying without counting "
-                "attempts (%d failures since the last warning): %s. %s",
+                "attempts (%d failures since the last warning): %s. %s%s",
                 self._group,
                 now - breaker.opened_at,
                 suppressed + 1,
                 self.reported,
                 "It is one of the outage_errors; check that dependency" if is_outage else advice,
+                skip_advice,
             )
 
     def succeeded(self) -> None:

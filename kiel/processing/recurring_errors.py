@@ -69,11 +69,13 @@ class RecurringErrors:
         self._keep(step, error, topic, pause, caller, clock.now())
         self._warnings.warning(_RETRYING, self._group, step, detail or error, key=(step, topic, type(error)))
 
-    def record_refused(self, error: BaseException, topic: str, pause: float, origin: str, caller: Hashable) -> None:
+    def record_refused(
+        self, error: BaseException, topic: str, pause: float, origin: str, caller: Hashable, advice: str = ""
+    ) -> None:
         """Like ``retrying``, for the record at `origin` that a retry or dead-letter topic refuses."""
         self._keep(REFUSED_RECORD_STEP, error, topic, pause, caller, clock.now())
-        text = "group %s: %s stays uncommitted, and later records of its key wait for it: %s"
-        self._warnings.log(logging.ERROR, text, self._group, origin, error, key=(REFUSED_RECORD_STEP, topic))
+        text = "group %s: %s stays uncommitted, and later records of its key wait for it: %s%s"
+        self._warnings.log(logging.ERROR, text, self._group, origin, error, advice, key=(REFUSED_RECORD_STEP, topic))
 
     def request_failed(self, step: str, error: BaseException, started_at: float, pause: float = 0.0) -> None:
         """Like ``retrying``, but log a retriable Kafka error only once, when it has outlasted a leader election."""

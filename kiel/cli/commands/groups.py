@@ -12,6 +12,7 @@ from kiel.cli.commands import (
     changes,
     command_runner,
     group_lag,
+    group_skip,
     offset_copy,
     offset_reset,
     output,
@@ -49,12 +50,14 @@ def add_to(commands: command_runner.Subparsers) -> None:
     lag.add_argument("--topic", action="append", help="only this topic; repeatable; required before Kafka 0.10.2")
     reset = action("reset", offset_reset.reset, "reset the offsets of an inactive consumer group", ("group", ""))
     offset_reset.add_to(reset)
-    for each in lag, reset:
+    skip = add("skip", None, "skip one record that a consumer group keeps retrying")
+    group_skip.add_to(skip)
+    for each in lag, reset, skip:
         each.add_argument(
             "--offset-storage",
             choices=("kafka", "zookeeper"),
             default="kafka",
-            help="where the group commits (default: kafka); zookeeper requires --topic",
+            help="where the group commits (default: kafka); zookeeper requires naming the topic",
         )
     offset_copy.add_to(add("copy-offsets", None, "copy an inactive group's offsets from ZooKeeper to Kafka, or back"))
     text = "delete a group's offsets for topics that it no longer consumes"
@@ -69,7 +72,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
     delete = action("delete", _delete, "delete consumer groups and their offsets", ("groups", "+"))
     for each in delete_offsets, remove_parser, delete:
         command_runner.add_yes(each)
-    for each in reset, delete_offsets, delete:
+    for each in reset, skip, delete_offsets, delete:
         worker_groups.add_to(each)
 
 

@@ -65,7 +65,7 @@ def test_hold_is_retried_and_reported_while_others_continue(cluster, logbook):
     assert not consumer.skipped
     assert [each.levelno for each in logbook.records] == [logging.ERROR]
     (line,) = logbook.expect("group g: " + ERROR)
-    for remedy in "Fix the deserializer", "seek() to offset 2", "on_error", "`kiel groups reset g --offsets t:0=2`":
+    for remedy in "Fix the deserializer", "seek() to offset 2", "on_error", "`kiel groups skip g t:0=1`":
         assert remedy in line
 
     fixed = yield member_of(cluster, deserializer=lenient)

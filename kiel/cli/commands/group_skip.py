@@ -1,0 +1,293 @@
+"""``kiel groups skip``: skip one record that a consumer group keeps retrying.
+
+``kiel/coordination/skip_requests.py`` explains the exchange with a running member.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import re
+import sys
+from typing import Any, Awaitable, Dict, Optional, Tuple, Union
+
+from kiel import Admin, Record, SingleConsumer, clock, settings
+from kiel.cli import options
+from kiel.cli.commands import command_runner, offset_reset, output, signals
+from kiel.cli.commands.records import output_formats
+from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, OffsetRange
+from kiel.clients.admin import OffsetAndMetadata
+from kiel.clients.admin.groups import SHARE
+from kiel.clients.admin.per_resource_results import checked
+from kiel.coordination import skip_requests
+from kiel.coordination.skip_channel import CONFIRMED, ENDED, GROUP_SUFFIX, READY, REQUESTED, SKIPPED
+from kiel.exc import AdminError, AuthorizationError, ConfigurationError, DeadlineError, KielError, UsageError
+from kiel.protocol.delete_groups import DeleteGroupsRequest
+from kiel.type_aliases import TP
+
+_RECORD = re.compile(r"([^:]+):([0-9]+)=([0-9]+)")
+
+POLL_SECONDS = 0.2
+
+# How long a member has to respond. That includes one whose missing ACL has just been granted.
+RESPONSE_SECONDS = skip_requests.DENIED_POLL_SECONDS + 5
+
+# The same for a group that looks stopped. Kafka does not see a GroupedConsumer, or a worker with partitions=.
+STOPPED_RESPONSE_SECONDS = 2 * skip_requests.POLL_SECONDS + 1
+
+# How long the command tries to remove its request. One that stays behind unconfirmed skips nothing.
+CLEANUP_SECONDS = 5.0
+
+
+class RequestStore(Admin):
+    """The entry of one partition under a group's id for skip requests. It is in Kafka wherever the group commits."""
+
+    def __init__(self, group: str, tp: TP, client_settings: Dict[str, Any]) -> None:
+        super().__init__(**client_settings)
+        self.group_id = group + GROUP_SUFFIX
+        self._tp = tp
+
+    async def read(self) -> OffsetAndMetadata:
+        stored = checked(await self._committed(self.group_id, self._deadline(), [self._tp])).get(self._tp)
+        return OffsetAndMetadata(-1, ENDED) if stored is None else OffsetAndMetadata(stored.offset, stored.metadata)
+
+    async def write(self, offset: int, text: str) -> None:
+        checked(await self._commit(self.group_id, {self._tp: OffsetAndMetadata(offset, text)}, self._deadline()))
+
+    async def remove(self, offset: int) -> None:
+        """End the request. Also delete the group id if the brokers allow that, and no other command is using it."""
+        if (await self.read()).offset != offset:
+            return
+        await self.write(offset, ENDED)
+        if command_runner.supports(self, DeleteGroupsRequest):
+            entries = checked(await self._committed(self.group_id, self._deadline()))
+            if all(each.metadata == ENDED for each in entries.values()):
+                await self.delete_groups(self.group_id)
+
+
+def add_to(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("group", metavar="GROUP")
+    parser.add_argument("record", metavar="TOPIC:PARTITION=OFFSET", help="the failing record, such as orders:2=1200")
+    options.add_zookeeper_to(parser)
+    command_runner.add_yes(parser)
+    parser.set_defaults(run=run)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run the command and return its exit status."""
+    match = _RECORD.fullmatch(args.record)
+    if match is None:
+        raise ConfigurationError("the record must be TOPIC:PARTITION=OFFSET, such as orders:2=1200")
+    tp = settings.check_topic(match[1]), int(match[2])
+    offset = settings.offset("the offset", int(match[3]))
+    client_settings = options.client_settings(args)
+    admin_settings = dict(client_settings, offset_storage=args.offset_storage, **options.zookeeper_settings(args))
+
+    async def skip() -> Optional[int]:
+        async with Admin(**admin_settings) as admin, RequestStore(args.group, tp, client_settings) as store:
+            command = SkipCommand(args, admin, store, client_settings, tp, offset)
+            record = await command.show_and_confirm()
+            return await signals.until_stopped(report(command.skip(record)))
+
+    async def report(outcome: Awaitable[str]) -> None:
+        output.note(await outcome)
+
+    return command_runner.run(skip, logs_warnings=False)
+
+
+class SkipCommand:
+    def __init__(
+        self,
+        args: argparse.Namespace,
+        admin: Admin,
+        store: RequestStore,
+        client_settings: Dict[str, Any],
+        tp: TP,
+        offset: int,
+    ) -> None:
+        self._args = args
+        self._admin = admin
+        self._store = store
+        self._settings = client_settings
+        self._group: str = args.group
+        self._topic, self._partition = tp
+        self._selection = {self._topic: [self._partition]}
+        self._offset = offset
+        self._name = "%s[%d] at offset %d" % (*tp, offset)
+        self._token: Optional[str] = None  # of the member that has received a confirmation
+
+    async def show_and_confirm(self) -> Record:
+        """Print the record as a line of a dump, and return it."""
+        await self._refuse_share_group()
+        record = await self.read_record()
+        if record is None:
+            text = "there is no record in %s, so nothing was skipped. %s"
+            raise UsageError(text % (self._name, await self._why_not_stopped_at_record() or "Check the offset"))
+        line = output_formats.rows(output_formats.JSON, output_formats.renderer_for(False))([record])
+        sys.stdout.write(line.decode("ascii"))
+        # The operator's copy must be written before the record is skipped.
+        sys.stdout.flush()
+        command_runner.confirm(self._args, "Skip %s in group %s?" % (self._name, self._group))
+        return record
+
+    async def skip(self, record: Record) -> str:
+        """Have a member skip the record, or else move the offset of a group that is stopped at it. Say which."""
+        looks_stopped = await self._why_not_stopped_at_record() is None
+        acl = "the Read permission on group %s" % self._store.group_id
+        try:
+            if await self._ask_members(record, STOPPED_RESPONSE_SECONDS if looks_stopped else RESPONSE_SECONDS):
+                return "group %s has skipped %s" % (self._group, self._name)
+        except AuthorizationError as error:
+            if not looks_stopped:
+                text = "cannot ask group %s to skip %s. This command and the members need %s and on the topic (%s)"
+                raise KielError(text % (self._group, self._name, acl, error)) from error
+        reason = await self._why_not_stopped_at_record()
+        if reason is None:
+            await self._move_committed_offset(record)
+            return "group %s is stopped, and will resume after %s" % (self._group, self._name)
+        if self._token is None:
+            text = "no member of group %s reports a failure for %s, so nothing was skipped. %s. "
+            text += "If the log names this record, check that the members have %s"
+            raise UsageError(text % (self._group, self._name, reason, acl))
+        text = "group %s has not reported the skip of %s in time (api_timeout_ms). %s. "
+        text += "The handler may still be running, or may have succeeded; check the member's log"
+        raise DeadlineError(text % (self._group, self._name, reason))
+
+    async def _refuse_share_group(self) -> None:
+        # A group that cannot be described may still have members in ZooKeeper. The checks of a reset report the error.
+        with contextlib.suppress(AdminError):
+            if (await self._admin.describe_groups(self._group))[self._group].kind == SHARE:
+                raise UsageError("cannot skip a record in share group %s; reject it in the handler" % self._group)
+
+    # -- the record
+
+    async def read_record(self) -> Optional[Record]:
+        return await self._first_record(self._offset, self._offset + 1)
+
+    async def _check_unchanged(self, record: Record) -> None:
+        """The topic may have been recreated or truncated during the prompt."""
+        if await self.read_record() != record:
+            raise UsageError("%s is no longer the record that was printed, so nothing was skipped" % self._name)
+
+    async def _log_range(self) -> Tuple[int, int]:
+        return (await self._admin.list_offsets(self._selection))[self._topic][self._partition]
+
+    async def _first_record(self, start: int, end: int, isolation_level: str = "read_uncommitted") -> Optional[Record]:
+        """Return the first raw record from `start` to before `end`."""
+        log_start, log_end = await self._log_range()
+        wanted = OffsetRange({self._partition: max(start, log_start)}, {self._partition: min(end, log_end)})
+        if not wanted.size:
+            return None
+        deadline = clock.now() + self._admin.api_timeout_ms / 1000
+        async with SingleConsumer(
+            deserializer=bytes,
+            partitions=self._selection,
+            isolation_level=isolation_level,
+            max_wait_time=BOUNDED_WAIT_MS,
+            **self._settings,
+        ) as consumer:
+            consumer.cluster.forbid_topic_creation()
+            reader = await wanted.open(consumer, self._topic)
+            while not reader.is_finished:
+                if clock.now() >= deadline:
+                    text = "could not read %s[%d] at offset %d in time (api_timeout_ms)"
+                    raise DeadlineError(text % (self._topic, self._partition, start))
+                records = await reader.records(1)
+                if records:
+                    return records[0]
+                reader.handled()
+        return None
+
+    # -- a running group
+
+    async def _ask_members(self, record: Record, seconds: float) -> bool:
+        """Return whether a member has skipped the record. It must respond within `seconds`."""
+        try:
+            return await self._exchange(record, clock.now() + seconds)
+        except BaseException:
+            if self._token is not None:
+                output.warn("a member may already have skipped %s; check its log" % self._name)
+            raise
+        finally:
+            with contextlib.suppress(KielError, asyncio.TimeoutError):
+                await asyncio.wait_for(self._store.remove(self._offset), CLEANUP_SECONDS)
+
+    async def _exchange(self, record: Record, deadline: float) -> bool:
+        await self._store.write(self._offset, REQUESTED)
+        while clock.now() < deadline:
+            await asyncio.sleep(POLL_SECONDS)
+            offset, text = await self._store.read()
+            if offset == self._offset and self._token is not None and text == SKIPPED + self._token:
+                return True
+            if offset == self._offset and text.startswith(READY):
+                await self._check_unchanged(record)
+                if self._token is None:
+                    # The member may have to wait for a running attempt, or lose the partition to another one.
+                    deadline = clock.now() + self._admin.api_timeout_ms / 1000
+                self._token = text[len(READY) :]
+                await self._store.write(self._offset, CONFIRMED + self._token)
+            elif not text.startswith((REQUESTED, CONFIRMED)):
+                # The cleanup of another command, or a late reply to one, has replaced the request.
+                await self._store.write(self._offset, REQUESTED)
+            elif offset != self._offset:
+                text = "another command is skipping offset %d of %s[%d]; retry when it has finished"
+                raise UsageError(text % (offset, self._topic, self._partition))
+        return False
+
+    # -- a stopped group
+
+    async def _committed(self) -> Optional[OffsetAndMetadata]:
+        found = await self._admin.committed(self._group, self._selection, metadata=True)
+        committed: Optional[OffsetAndMetadata] = found.get(self._topic, {}).get(self._partition)
+        return committed
+
+    async def _why_not_stopped_at_record(self) -> Optional[str]:
+        """Return None if moving the committed offset would skip exactly the record. Else say where the group waits."""
+        try:
+            committed = await self._committed()
+        except AuthorizationError as error:
+            return "The group's committed offset is unknown: %s" % error
+        if committed is None:
+            return "The group has no committed offset in that partition"
+        position = "The group is waiting at offset %d of that partition" % committed.offset
+        if committed.offset > self._offset:
+            return "The group is already at offset %d of that partition" % committed.offset
+        try:
+            workers_stopped = self._args.workers_stopped
+            await self._admin.reset_offsets(
+                self._group, self._selection, Admin.END, dry_run=True, workers_stopped=workers_stopped
+            )
+        except AdminError as error:
+            return position if committed.offset < self._offset else "%s, and %s" % (position, error)
+        # Transactions and compaction leave offsets without records.
+        earlier = await self._first_record(committed.offset, self._offset, "read_committed")
+        return None if earlier is None else position
+
+    async def _move_committed_offset(self, record: Record) -> None:
+        await self._check_unchanged(record)
+        committed = await self._committed()
+        if committed is None or committed.offset > self._offset:
+            raise UsageError("the offsets of group %s have changed meanwhile, so nothing was skipped" % self._group)
+        _, log_end = await self._log_range()
+        target = {self._topic: {self._partition: _after(committed, self._offset, log_end)}}
+        before = {self._topic: {self._partition: committed}}
+        with offset_reset.reported(self._group, before, is_retried=True, storage=self._args.offset_storage):
+            await self._admin.set_offsets(self._group, target, workers_stopped=self._args.workers_stopped)
+
+
+def _after(committed: OffsetAndMetadata, offset: int, log_end: int) -> Union[int, OffsetAndMetadata]:
+    """Return the commit that follows `offset`. It keeps the later records that ``process()`` has already finished."""
+    # The processing package is slow to import, and most commands do not need it.
+    from kiel.processing import commit_metadata
+
+    progress = commit_metadata.read(committed.metadata, committed.offset, log_end)
+    target = offset + 1
+    for first, stop in progress.done:
+        if first <= target:
+            target = max(target, stop)
+    done = [(first, stop) for first, stop in progress.done if first > target]
+    if not done:
+        return target
+    remaining = commit_metadata.CommitMetadata(target, 0, done, {})
+    return OffsetAndMetadata(target, commit_metadata.write(remaining, is_exact=True))

@@ -1,0 +1,156 @@
+"""The member's side of ``kiel groups skip``: skips a failing record when an operator confirms it.
+
+The command and the member take turns committing the record's offset under the group id ``GROUP.kiel-skip``, with the
+commit metadata REQUESTED, READY, CONFIRMED and SKIPPED. The last three end with a token that the member draws for one
+record's run of failures. A request that nobody confirms therefore skips nothing, and a confirmation cannot apply after
+a rewind, in a recreated topic or on another member. No step depends on a clock.
+"""
+
+import collections
+import random
+
+from six.moves import shlex_quote
+from tornado import gen
+
+from kiel import clock, escaping
+from kiel.coordination.skip_channel import CONFIRMED, READY, REQUESTED, SKIPPED, SkipChannel
+from kiel.exc import AuthorizationError, KielError
+
+if False:  # Python 2.7 has no typing module.
+    from typing import Any, Callable, Dict, Optional, Set, Tuple  # noqa: F401
+
+    from kiel.consuming.partition import PartitionReader  # noqa: F401
+    from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
+
+log = escaping.logger(__name__)
+
+# A member looks for requests at this interval, whatever the backoff, once a record has been failing for as long.
+POLL_SECONDS = 2.0
+
+# Brokers log each request that their ACLs deny.
+DENIED_POLL_SECONDS = 10.0
+
+_Failure = collections.namedtuple("_Failure", "since token source is_failing skip")
+
+
+class SkipRequests(object):
+    def __init__(self, group):
+        # type: (GroupContext) -> None
+        self._group = group
+        self._channel = SkipChannel(group.client, group.name)
+        self._failures = {}  # type: Dict[Tuple[TP, int], _Failure]
+        self._confirmed = set()  # type: Set[str]  # the tokens of the latest poll
+        self._replies = {}  # type: Dict[TP, Tuple[int, str]]  # not stored yet
+        self._is_polling = False
+
+    def advice(self, tp, offset):
+        # type: (TP, int) -> str
+        """Return the sentence with the command, for the log line of a failing record."""
+        words = [shlex_quote(self._group.name), "%s:%d=%d" % (tp[0], tp[1], offset)]
+        if self._group.name.startswith("-") or tp[0].startswith("-"):
+            words.insert(0, "--")
+        return ". To skip only this record, run `kiel groups skip %s`" % " ".join(words)
+
+    def failed(self, tp, offset, is_failing, skip, source=None):
+        # type: (TP, int, Callable[[], bool], Callable[[], bool], Optional[TP]) -> None
+        """Report a failed attempt at one record, once its retry is scheduled. This may call `skip` at once.
+
+        :param is_failing: returns whether the record is still being retried
+        :param skip: skips the record and returns True, or returns False if that is unsafe now, as during an attempt
+        :param source: the assigned partition, if `tp` is in a retry topic
+        """
+        failure = _Failure(clock.now(), "%016x" % random.getrandbits(64), source or tp, is_failing, skip)
+        before = self._failures.get((tp, offset))
+        if before is not None and before.is_failing():
+            failure = failure._replace(since=before.since, token=before.token)
+        self._failures[tp, offset] = failure
+        if failure.token in self._confirmed:
+            self._skip(tp, offset)
+        if not self._is_polling:
+            self._is_polling = True
+            self._group.tasks.spawn(self._run())
+
+    def seek_past(self, reader, offset):
+        # type: (PartitionReader, int) -> Callable[[], bool]
+        """Return the `skip` function for a reader's next record."""
+        assignment = self._group.assignment
+        tp = reader.topic, reader.partition
+        failed_at = reader.progress.moves, reader.position
+
+        def skip():
+            # type: () -> bool
+            is_unmoved = assignment.reader(tp) is reader and (reader.progress.moves, reader.position) == failed_at
+            # A seek acknowledges all earlier records, so none of them may be unfinished.
+            batches = assignment.batches
+            is_in_batch = reader.partition in batches.unacked(reader.topic)
+            is_in_transaction = batches.taken is not None and tp in batches.taken.first
+            is_in_call = any(call.delivery.has_records_of([tp]) for call in assignment.calls.values())
+            if not is_unmoved or is_in_batch or is_in_transaction or is_in_call:
+                return False
+            assignment.seek(reader, offset + 1)
+            return True
+
+        return skip
+
+    @gen.coroutine
+    def _run(self):
+        # type: () -> Any
+        seconds = POLL_SECONDS
+        try:
+            while self._failures or self._replies:
+                yield self._group.tasks.sleep_unless_closing(seconds)
+                if self._group.client.closing:
+                    return
+                seconds = POLL_SECONDS
+                try:
+                    yield self._poll()
+                except KielError as error:
+                    log.debug("group %s: cannot check for skip requests: %s", self._group.name, error)
+                    self._confirmed = set()
+                    if isinstance(error, AuthorizationError):
+                        seconds = DENIED_POLL_SECONDS
+        finally:
+            self._is_polling = False
+            self._channel.disconnect()
+
+    @gen.coroutine
+    def _poll(self):
+        # type: () -> Any
+        self._failures = {key: each for key, each in self._failures.items() if each.is_failing()}
+        tps = {tp for (tp, _), each in self._failures.items() if clock.now() >= each.since + POLL_SECONDS}
+        requests = yield self._channel.read(tps)
+        self._confirmed = set()
+        for tp, (offset, text) in requests.items():
+            failure = self._failures.get((tp, offset))
+            if failure is None or not self._may_skip(failure):
+                continue
+            if text == CONFIRMED + failure.token:
+                self._confirmed.add(failure.token)
+                self._skip(tp, offset)
+            elif text != READY + failure.token and text.startswith((REQUESTED, READY, CONFIRMED)):
+                # Another token is that of the partition's previous owner.
+                self._replies[tp] = offset, READY + failure.token
+        replies, self._replies = self._replies, {}
+        unstored = yield self._channel.write(replies)
+        for tp in unstored:
+            self._replies.setdefault(tp, replies[tp])
+
+    def _may_skip(self, failure):
+        # type: (_Failure) -> bool
+        ownership = self._group.ownership
+        is_owned = failure.source in ownership.tps and failure.source not in ownership.withheld
+        return is_owned and self._group.member.is_session_valid(clock.now()) and failure.is_failing()
+
+    def _skip(self, tp, offset):
+        # type: (TP, int) -> None
+        failure = self._failures[tp, offset]
+        if not (self._may_skip(failure) and failure.skip()):
+            return
+        del self._failures[tp, offset]
+        self._confirmed.discard(failure.token)
+        self._replies[tp] = offset, SKIPPED + failure.token
+        self._group.client.skipped[tp[0]] += 1
+        self._group.assignment.fetcher.holds.skipped[tp[0]] += 1
+        text = "group %s: skipped %s[%d] at offset %d, as requested with `kiel groups skip`"
+        log.warning(text, self._group.name, tp[0], tp[1], offset)
