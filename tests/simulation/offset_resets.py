@@ -4,6 +4,7 @@ import collections
 import contextlib
 import math
 
+from kiel.coordination.skip_channel import GROUP_SUFFIX
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.testing.state.errors import codes
 from tests.simulation import consumer_events as events
@@ -84,6 +85,8 @@ class OffsetResets:
         """This belongs in ``Cluster.on_response``."""
         process = channel.connection.socket.process
         if call.api == "offset_fetch":
+            if (call.body.groups or [call.body])[0].group_id.endswith(GROUP_SUFFIX):
+                return
             self._read_committed_offsets(process, response.groups[0] if response.groups else response)
         elif call.api == "fetch":
             self._read_fetch(process, call.body, response)
