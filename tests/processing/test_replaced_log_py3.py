@@ -39,8 +39,9 @@ def replace(kafka):
 class Worker:
     """Runs process(). The record with the value `stuck` never finishes."""
 
-    def __init__(self, kafka, stuck=None):
+    def __init__(self, kafka, stuck=None, **options):
         self._kafka = kafka
+        self._options = options
         self._stuck = stuck
         self.handled = []
 
@@ -50,7 +51,7 @@ class Worker:
         self.handled.append(record.value)
 
     async def __aenter__(self):
-        self._consumer = await member_of(self._kafka, rebalance_drain_ms=10)
+        self._consumer = await member_of(self._kafka, rebalance_drain_ms=10, **self._options)
         self._running = asyncio.ensure_future(self._consumer.process(self._handle, concurrency=4, on_failure="skip"))
         return self
 
@@ -77,6 +78,17 @@ async def test_next_owner_handles_every_record_of_a_recreated_topic(logbook, stu
         assert sorted(worker.handled) == NEW
     logbook.expect("belongs to a log that was truncated or recreated")
     logbook.expect("resetting to the earliest offset")
+
+
+@async_test
+async def test_latest_keeps_the_offset_without_the_finished_records_of_the_old_log(logbook):
+    with old_cluster() as kafka:
+        await process_old_records(kafka, logbook, stuck=1)
+        replace(kafka)
+        async with Worker(kafka, auto_offset_reset="latest") as worker:
+            await until(lambda: committed(kafka) == {0: 4})
+        assert sorted(worker.handled) == NEW[1:]
+    logbook.expect("Continuing at that offset")
 
 
 @async_test

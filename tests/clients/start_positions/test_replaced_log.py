@@ -205,18 +205,19 @@ def test_none_raises_until_the_application_seeks():
         yield consumer.close()
 
 
-@pytest.mark.parametrize("policy, values", [("nearest", [14, 15, 16]), ("latest", [16])])
+@pytest.mark.parametrize(
+    "name, policy",
+    [("out_of_range_reset", "nearest"), ("out_of_range_reset", "latest"), ("auto_offset_reset", "latest")],
+)
 @on_loop()
-def test_other_policies_apply_once_with_a_warning(logbook, policy, values):
+def test_other_policies_keep_the_offset_and_warn_once(logbook, name, policy):
     with old_cluster() as kafka:
         yield run_member(kafka, 3)
         replace(kafka)
-        app = Bearing((yield member_of(kafka, out_of_range_reset=policy)), "t")
-        yield until(lambda: any("resetting" in line for line in logbook.lines()))
+        assert (yield run_member(kafka, 2, **{name: policy})) == [14, 15]
         write(kafka, [16])
-        yield until(lambda: app.values == values)
-        yield app.stop()
-    assert len(logbook.expect(REPLACED)) == len(logbook.expect("resetting to the %s offset" % policy)) == 1
+        assert (yield run_member(kafka, 1, **{name: policy})) == [16]
+    assert len(logbook.expect('skips any new records before it (%s is "%s")' % (name, policy))) == 1
 
 
 # What must never cause a replay. Each replay also logs a warning, which would fail the test.
