@@ -53,6 +53,12 @@ class ShareGroupAdmin(OffsetAdmin):
         found = await self._ask(group, self._at_coordinators, request, deadline=deadline)
         return found if tps is None else {tp: found[tp] for tp in tps if tp in found}
 
+    async def _uncommitted_starts(self, group: str, tps: List[TP], deadline: float) -> Results:
+        # A share group starts a new partition at share.auto.offset.reset, by default at the end.
+        if not tps or await self._is_share_group(group, deadline):
+            return {}
+        return await super()._uncommitted_starts(group, tps, deadline)
+
     def handle_describe_share_group_offsets_response(
         self, response: describe.DescribeShareGroupOffsetsResponse
     ) -> Dict[str, Any]:
