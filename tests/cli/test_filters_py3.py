@@ -1,4 +1,4 @@
-"""Record selection with --filter and --where."""
+"""Record selection with --match-key, --match-header, --filter and --where."""
 
 import argparse
 
@@ -9,9 +9,19 @@ from kiel.cli.commands.records import filters
 from kiel.exc import ConfigurationError
 
 
+def search_for(*flags):
+    parser = argparse.ArgumentParser()
+    filters.add_to(parser)
+    return filters.Search(parser.parse_args(flags))
+
+
+def search_in_values(texts, fields):
+    return search_for(*["--filter=" + text for text in texts], *["--where=" + field for field in fields])
+
+
 def matches(value, key=None, texts=(), fields=()):
     (record,) = [Record("t", 0, 0, 0, "create", key, value, [])]
-    return filters.Search(argparse.Namespace(filter=texts, where=fields)).matches(record)
+    return search_in_values(texts, fields).matches(record)
 
 
 def test_filter_matches_substring_of_value_or_key():
@@ -86,6 +96,33 @@ def test_filter_finds_text_that_json_escapes(value, text, expected):
     ],
 )
 def test_search_counts_records_that_might_match_if_decoded(value, texts, fields, undecoded):
-    search = filters.Search(argparse.Namespace(filter=texts, where=fields))
+    search = search_in_values(texts, fields)
     search.matches(Record("t", 0, 0, 0, "create", None, value, []))
     assert search.undecoded == undecoded
+
+
+@pytest.mark.parametrize(
+    "flags, key, headers, expected",
+    [
+        (["--match-key=h-5"], b"h-5", [], True),
+        (["--match-key=h-5"], b"h-50", [], False),
+        (["--match-key="], b"", [], True),
+        (["--match-key="], None, [], False),
+        (["--match-key=\udcff"], b"\xff", [], True),
+        (["--match-key=a", "--match-key=b"], b"a", [], True),
+        (["--match-header=a=b=c"], None, [("a", b"other"), ("a", b"b=c")], True),
+        (["--match-header=a=b"], None, [("a", b"bb"), ("aa", b"b")], False),
+        (["--match-header=a="], None, [("a", None)], False),
+        (["--match-header=a=1", "--match-header=b=2"], None, [("a", b"1")], False),
+        (["--match-key=k", "--match-header=a=1"], b"other", [("a", b"1")], False),
+    ],
+)
+def test_key_and_header_match_exactly_without_decoding_the_value(flags, key, headers, expected):
+    search = search_for(*flags)
+    assert search.matches(Record("t", 0, 0, 0, "create", key, b"\xff", headers)) is expected
+    assert search.undecoded == 0
+
+
+def test_header_without_a_value_is_refused():
+    with pytest.raises(ConfigurationError, match="--match-header must be NAME=VALUE"):
+        search_for("--match-header=source")

@@ -95,3 +95,8 @@ def test_invalid_format_raises_configuration_error(template, problem):
     with pytest.raises(ConfigurationError) as caught:
         output_formats.rows(template, PIPE)
     assert problem.replace("\\\\", "\\") in str(caught.value)
+
+
+def test_size_counts_the_bytes_of_the_unescaped_value():
+    records = [record(UNPRINTABLE), record(b""), record(None)]
+    assert output_formats.rows("{size} ", TERMINAL)(records) == b"10 0 -1 "

@@ -46,7 +46,9 @@ def test_dead_letter_records_are_replayed_only_once(kafka, tmpdir, logbook, monk
         first = {record.value: record for record in seen}
         seen.clear()
         should_fail = False
-        assert await run("--dry-run") == "dlq.shop.baskets: 4 records would be replayed to retry.shop.baskets.0s\n"
+        *table, total = (await run("--dry-run")).splitlines()
+        assert [line.split()[:2] for line in table] == [["ERROR", "COUNT"], ["KeyError", "2"], ["ValueError", "2"]]
+        assert total == "dlq.shop.baskets: 4 records would be replayed to retry.shop.baskets.0s"
         assert await run("--error", "KeyError") == "dlq.shop.baskets: 2 records replayed to retry.shop.baskets.0s\n"
         summary = json.loads(await run("--json"))
         assert (summary["sent"], summary["sent_before"], summary["no_dead_letters"]) == (2, 2, 0)

@@ -34,15 +34,29 @@ def warn(text: str) -> None:
     note("warning: " + text)
 
 
-def time_text(milliseconds: Optional[int]) -> Optional[str]:
+def time_text(milliseconds: Optional[int], precision: str = "milliseconds") -> Optional[str]:
     """Format a Kafka timestamp in ISO 8601, in the local time zone."""
     if milliseconds is None or milliseconds < 0:
         return None
     try:
-        return datetime.datetime.fromtimestamp(milliseconds / 1000).astimezone().isoformat(timespec="milliseconds")
+        return datetime.datetime.fromtimestamp(milliseconds / 1000).astimezone().isoformat(timespec=precision)
     except (OverflowError, ValueError, OSError):
         # A producer can set any timestamp.
         return str(milliseconds)
+
+
+def age_text(milliseconds: Optional[int]) -> Optional[str]:
+    """Format an age in its largest two units, such as 45s, 12m05s or 3d04h."""
+    if milliseconds is None:
+        return None
+    minutes, seconds = divmod(milliseconds // 1000, 60)
+    hours, minutes = divmod(minutes, 60)
+    days, hours = divmod(hours, 24)
+    if days:
+        return "%dd%02dh" % (days, hours)
+    if hours:
+        return "%dh%02dm" % (hours, minutes)
+    return "%dm%02ds" % (minutes, seconds) if minutes else "%ds" % seconds
 
 
 def show_json(document: object) -> None:

@@ -25,7 +25,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
     parser.add_argument(
         "--retry-topic", metavar="TEMPLATE", help="the group's retry_topic, if it has changed since the records failed"
     )
-    parser.add_argument("--dry-run", action="store_true", help="count the records without sending them")
+    parser.add_argument("--dry-run", action="store_true", help="count the records by error type, without sending them")
     parser.add_argument("--json", action="store_true", help="print the summary as JSON")
     schema_registry_options.add_to(parser, "decode values for --filter and --where")
     options.add_to(parser)

@@ -1,11 +1,11 @@
-"""The ``--filter`` and ``--where`` record filters."""
+"""The record filters: ``--match-key``, ``--match-header``, ``--filter`` and ``--where``."""
 
 from __future__ import annotations
 
 import argparse
 import json
 import re
-from typing import Any, Callable, Optional, Union
+from typing import Any, Callable, List, Optional, Union
 
 from kiel import Record
 from kiel.cli.commands import command_runner, output
@@ -20,6 +20,20 @@ _NOTHING = object()
 
 
 def add_to(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--match-key",
+        action="append",
+        default=[],
+        metavar="KEY",
+        help="only records with exactly this key; repeat it for any of several keys",
+    )
+    parser.add_argument(
+        "--match-header",
+        action="append",
+        default=[],
+        metavar="NAME=VALUE",
+        help="only records that have a header with exactly this name and value",
+    )
     parser.add_argument(
         "--filter", action="append", default=[], metavar="TEXT", help="only records whose key or value contains TEXT"
     )
@@ -37,7 +51,10 @@ class Search:
     """Applies all filters of the parsed options, and counts the records that they could not decode."""
 
     def __init__(self, args: argparse.Namespace) -> None:
-        self._filters = [_contains(text) for text in args.filter] + [_where(text) for text in args.where]
+        headers = command_runner.pairs(args.match_header, "--match-header must be NAME=VALUE, such as source=web")
+        self._filters = [_has_key(args.match_key)] if args.match_key else []
+        self._filters += [_has_header(name, value) for name, value in headers]
+        self._filters += [_contains(text) for text in args.filter] + [_where(text) for text in args.where]
         self.is_active = bool(self._filters)
         self.undecoded = 0
 
@@ -58,9 +75,23 @@ class Search:
             output.warn(text % (self.undecoded, hint))
 
 
-def _contains(text: str) -> Filter:
+def _as_bytes(argument: str) -> bytes:
     # Python decodes arguments that are not valid UTF-8 with surrogate escapes.
-    wanted = text.encode("utf-8", "surrogateescape")
+    return argument.encode("utf-8", "surrogateescape")
+
+
+def _has_key(keys: List[str]) -> Filter:
+    wanted = {_as_bytes(key) for key in keys}
+    return lambda record: record.key in wanted
+
+
+def _has_header(name: str, value: str) -> Filter:
+    wanted = name, _as_bytes(value)
+    return lambda record: wanted in record.headers
+
+
+def _contains(text: str) -> Filter:
+    wanted = _as_bytes(text)
 
     def matches(record: Record) -> Optional[bool]:
         value = record.value or b""

@@ -118,6 +118,8 @@ def _fields(show: Render) -> Dict[str, Callable[[Record], bytes]]:
         "key": lambda record: show(record.key),
         "value": lambda record: show(record.value),
         "headers": headers,
+        # As in Kafka's clients and kcat, a tombstone's size is -1.
+        "size": lambda record: b"-1" if record.value is None else b"%d" % len(record.value),
     }
 
 
