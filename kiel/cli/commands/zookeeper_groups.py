@@ -5,11 +5,12 @@ from __future__ import annotations
 import argparse
 import asyncio
 import logging
-from typing import Iterable, List, Optional, Union
+from typing import Awaitable, Callable, Iterable, List, Optional, Union
 
 from kiel import Admin, futures
 from kiel.cli import error_rewriting, options
 from kiel.cli.commands import command_runner, output
+from kiel.cli.commands.command_runner import A
 from kiel.clients.admin.groups import SHARE, Group, GroupListing
 from kiel.clients.admin.per_resource_results import first_error, is_error
 from kiel.exc import AdminError, ConfigurationError, KielError, UnsupportedVersionError, UsageError, ZooKeeperError
@@ -81,10 +82,12 @@ def unlisted_warning(args: argparse.Namespace, admin: Admin) -> Optional[str]:
     return text % reason
 
 
-def with_not_found_hint(work: command_runner.Action) -> command_runner.Action:
+def with_not_found_hint(
+    work: Callable[[argparse.Namespace, A], Awaitable[None]],
+) -> Callable[[argparse.Namespace, A], Awaitable[None]]:
     """Wrap an action, so that its error about an unknown group names --zookeeper."""
 
-    async def run(args: argparse.Namespace, admin: Admin) -> None:
+    async def run(args: argparse.Namespace, admin: A) -> None:
         try:
             await work(args, admin)
         except AdminError as error:
