@@ -68,7 +68,9 @@ def test_lag_reset_and_undo(old, group, kiel_cli, storage):
     def lag():
         return json.loads(kiel_cli(old, "groups", "lag", *selection, "--json")[1])[group.name]["orders"]["0"]
 
-    assert lag() == {"committed": 4, "end": 10, "lag": 6}
+    found = lag()
+    assert (found.pop("age_ms") is None) == old.version.startswith(("0.8", "0.9"))
+    assert found == {"committed": 4, "end": 10, "lag": 6, "owner": None, "host": None}
     status, _, err = kiel_cli(old, "groups", "reset", *selection, "--to", "end", *confirmed)
     assert (status, lag()["lag"]) == (0, 0)
     undo = shlex.split(err.split("options: kiel ")[1])

@@ -43,13 +43,17 @@ def shell(kiel_cluster, kiel_cli):
 @pytest.mark.parametrize("command", CHANGES)
 def test_change_requires_the_flag(shell, kiel_cluster, command, metadata):
     run_worker(kiel_cluster.brokers, 2, metadata=metadata)
-    before = shell("groups lag billing")
+
+    def offsets():
+        return [line.split()[:4] for line in shell("groups lag billing")[1].splitlines()]
+
+    before = offsets()
     status, _, err = shell(command)
     assert status == 1 and "stop them and pass --workers-stopped" in err
     assert "set --zookeeper" in err
-    assert shell("groups lag billing") == before
+    assert offsets() == before
     assert shell(command + " --workers-stopped")[0] == 0
-    assert shell("groups lag billing") != before
+    assert offsets() != before
 
 
 @pytest.mark.parametrize("uses_zookeeper", [False, True])

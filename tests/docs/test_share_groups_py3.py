@@ -59,7 +59,7 @@ def test_job_queue_example_enqueues_over_http_and_processes_job(kiel_cluster):
     asyncio.run(enqueue_and_process())
     assert groups("describe", "mailers")[:2] == ["mailers", "Empty"]
     assert groups("reset", "mailers", "--to", "beginning", "--yes") == ["mails", "0", "1", "0"]
-    assert groups("lag", "mailers") == ["mailers", "mails", "0", "0", "1", "1"]
+    assert groups("lag", "mailers")[:6] == ["mailers", "mails", "0", "0", "1", "1"]
     asyncio.run(consume_again())
     assert sent == ["ada", "ada"]
 

@@ -194,7 +194,7 @@ async def test_commands_read_and_reset_a_tagged_offset(kafka, topics, running_zo
     await topics.delete(topic)
     await write(kafka, topic, [10, 11, 12, 13, 14])
     lag = json.loads(groups("lag", topic, "--topic", topic, "--json"))
-    assert lag[topic][topic]["0"] == {"committed": 3, "end": 5, "lag": 2}
+    assert [lag[topic][topic]["0"][name] for name in ("committed", "end", "lag")] == [3, 5, 2]
     # An operator's choice stands, even if it is the old offset.
     groups("reset", topic, "--offsets", topic + ":0=3", "--yes")
     member = await grouped_member_of(kafka, running_zookeeper, topic, [topic])

@@ -7,14 +7,18 @@ import asyncio
 import datetime
 import itertools
 import sys
-from typing import Dict, List, Mapping
+import time
+from functools import partial
+from typing import Dict, List, Mapping, NamedTuple, Optional, Tuple
 
 from kiel import Admin
 from kiel.cli.commands import command_runner, output, zookeeper_groups, zookeeper_offsets
-from kiel.clients.admin import GroupLag, GroupListing
+from kiel.clients.admin import GroupLag, GroupListing, GroupMember
 from kiel.clients.admin.groups import NOT_FOUND, ZOOKEEPER, is_unknown_group
-from kiel.clients.admin.per_resource_results import Results, checked, failures, successes
-from kiel.exc import AdminError, BrokerError
+from kiel.clients.admin.lag_inspector import LagInspector
+from kiel.clients.admin.per_resource_results import Results, checked, failures, is_error, successes
+from kiel.exc import AdminError, BrokerError, KielError
+from kiel.type_aliases import TP
 from kiel.zookeeper.group_inspector import AccessDenied
 
 # Clears the terminal and moves the cursor to the top.
@@ -23,8 +27,31 @@ CLEAR = "\x1b[H\x1b[2J"
 # {topic: {partition: lag}}
 Lag = Dict[str, Dict[int, GroupLag]]
 
+COLUMNS = ("GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "AGE", "OWNER")
 
-async def show(args: argparse.Namespace, admin: Admin) -> None:
+
+class PartitionLag(NamedTuple):
+    """A GroupLag, the age of the next record, and the id and host of the member that owns the partition."""
+
+    committed: Optional[int]
+    end: Optional[int]
+    lag: Optional[int]
+    age_ms: Optional[int]
+    owner: Optional[str]
+    host: Optional[str]
+
+    def cells(self) -> Tuple[object, ...]:
+        # The host comes first, because a narrow terminal cuts off the end. A ZooKeeper member's id contains it.
+        owner = "%s/%s" % (self.host.lstrip("/"), self.owner) if self.host else self.owner
+        return self.committed, self.end, self.lag, output.age_text(self.age_ms), owner
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run the command and return its exit status."""
+    return command_runner.run_with(args, LagInspector, partial(zookeeper_groups.with_not_found_hint(_show), args))
+
+
+async def _show(args: argparse.Namespace, admin: LagInspector) -> None:
     clears_screen = args.watch and sys.stdout.isatty()
     for refresh in itertools.count():
         listed = {} if args.groups else await admin.list_groups()
@@ -34,17 +61,19 @@ async def show(args: argparse.Namespace, admin: Admin) -> None:
             checked(results)
         if refresh == 0:
             warnings = await _warnings(args, admin, listed, results)
+        omissions: List[str] = []
+        detailed = {name: await _with_details(admin, name, lag, omissions) for name, lag in found.items()}
         if clears_screen:
             output.show(CLEAR + datetime.datetime.now().strftime("%H:%M:%S"))
         rows = [
-            (name, topic, number, each.committed, each.end, each.lag)
-            for name, lag in found.items()
+            (name, topic, number, *each.cells())
+            for name, lag in detailed.items()
             for topic, parts in lag.items()
             for number, each in parts.items()
         ]
-        command_runner.present(args, found, ("GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG"), rows)
+        command_runner.present(args, detailed, COLUMNS, rows)
         if refresh == 0 or clears_screen:
-            for text in warnings:
+            for text in warnings + omissions:
                 output.warn(text)
         checked(results)
         if not args.watch:
@@ -71,6 +100,49 @@ async def _lags(args: argparse.Namespace, admin: Admin, groups: List[str]) -> Re
             if args.groups or error.code != NOT_FOUND:
                 results[name] = error
     return results
+
+
+async def _with_details(
+    admin: LagInspector, group: str, lag: Lag, omissions: List[str]
+) -> Dict[str, Dict[int, PartitionLag]]:
+    """Add the ages and owners. Append a warning to `omissions` if some could not be determined."""
+    ages, owners = await asyncio.gather(_ages(admin, group, lag, omissions), _owners(admin, group, omissions))
+
+    def detailed(tp: TP, each: GroupLag) -> PartitionLag:
+        member = owners.get(tp)
+        owner, host = (None, None) if member is None else (member.id, member.host)
+        return PartitionLag(*each, ages.get(tp), owner, host)
+
+    return {
+        topic: {number: detailed((topic, number), each) for number, each in parts.items()}
+        for topic, parts in lag.items()
+    }
+
+
+async def _ages(admin: LagInspector, group: str, lag: Lag, omissions: List[str]) -> Dict[TP, int]:
+    """Return the age of each lagging partition's next record, in milliseconds."""
+    ranges = {}
+    for topic, parts in lag.items():
+        for number, each in parts.items():
+            if each.lag and each.end is not None:
+                start = each.end - each.lag if each.committed is None else each.committed
+                ranges[topic, number] = range(start, each.end)
+    timestamps = await admin.first_timestamps(ranges)
+    # A user who only monitors groups may not read topics.
+    errors = [each for each in failures(timestamps).values() if not is_error(each, "TOPIC_AUTHORIZATION_FAILED")]
+    if errors:
+        omissions.append("group %s: AGE is unknown for %d partition(s): %s" % (group, len(errors), errors[0]))
+    now_ms = int(time.time() * 1000)
+    # A producer's clock may be ahead.
+    return {tp: max(0, now_ms - timestamp) for tp, timestamp in successes(timestamps).items()}
+
+
+async def _owners(admin: LagInspector, group: str, omissions: List[str]) -> Dict[TP, GroupMember]:
+    try:
+        return await admin.owners(group)
+    except KielError as error:
+        omissions.append("group %s: OWNER is unknown: %s" % (group, error))
+        return {}
 
 
 def _committed_topics(lag: Lag) -> List[str]:

@@ -43,7 +43,10 @@ def add_to(commands: command_runner.Subparsers) -> None:
     list_parser = action("list", _list, "list consumer groups")
     list_parser.add_argument("--state", action="append", help="only this state, such as stable or empty; repeatable")
     action("describe", _describe, "show group members and their assignments", ("groups", "+"))
-    lag = action("lag", group_lag.show, "show consumer lag (default: all groups)", ("groups", "*"))
+    lag = add("lag", None, "show consumer lag, its age and each partition's owner (default: all groups)")
+    lag.set_defaults(run=group_lag.run)
+    options.add_zookeeper_to(lag)
+    lag.add_argument("groups", metavar="GROUP", nargs="*")
     lag.add_argument(
         "--watch", type=float, nargs="?", const=2.0, metavar="SECONDS", help="refresh at this interval (default: 2)"
     )
