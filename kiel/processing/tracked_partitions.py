@@ -22,7 +22,7 @@ class TrackedPartitions:
 
     ``is_open`` is the gate: it returns whether handlers may start for a source partition. Its owner sets it, and calls
     ``reopen`` when it may have become true. ``on_queued``, if set, is called with the Task that holds the key of
-    each new record that must wait.
+    each new record that must wait. ``on_held`` is called when a partition's records begin to wait for its next commit.
 
     :param concurrency: maximum number of running records
     :param max_attempts: number of attempts before a record's retries are exhausted
@@ -53,6 +53,7 @@ class TrackedPartitions:
         self._turns: collections.OrderedDict[PartitionState, None] = collections.OrderedDict()
         self.is_open: Callable[[TP], bool] = lambda source: True
         self.on_queued: Optional[Callable[[Task], None]] = None
+        self.on_held: Callable[[], None] = lambda: None
         # Partitions that have given up their turn because the gate was closed
         self._withheld: Dict[PartitionState, None] = {}
         self._partitions: Dict[TP, PartitionState] = {}
@@ -88,6 +89,7 @@ class TrackedPartitions:
         queues.partitions[delay] = partition
         self._partitions[tp] = partition
         self._dirty[partition] = None
+        self.on_held()
 
     def begin_rewound(self, previous: PartitionState, target: int, max_records: int, now: float) -> None:
         """Track a dropped source partition again, with only its progress before the offset `target`.
@@ -392,6 +394,11 @@ class TrackedPartitions:
     def has_changes(self) -> bool:
         """Whether ``commits`` may return anything."""
         return bool(self._dirty)
+
+    @property
+    def needs_early_commit(self) -> bool:
+        """Whether a partition's records wait for its next commit, or its progress must outlast a likely crash."""
+        return any(each.is_held or each.follows_early_crash for each in self._dirty)
 
     def commits(self, excluded: Collection[str] = ()) -> Dict[TP, Commit]:
         """Return a Commit for each partition that has changed since its last commit, except for some topics."""

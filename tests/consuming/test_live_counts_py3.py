@@ -163,7 +163,8 @@ def test_record_does_not_wake_the_other_brokers(count, busy):
     assert count(gen_loop, brokers=3, busy=busy) == {"iterations": 2, "to_handler": 1, "timers": 0, "requests": 1}
 
 
-@pytest.mark.parametrize("brokers", [1, 3])
-def test_fetch_interval_sets_one_timer_per_fetch(count, brokers):
+@pytest.mark.parametrize("brokers, requests", [(1, 1), (3, 0)])
+def test_fetch_interval_sets_one_timer_per_fetch(count, brokers, requests):
+    """Three brokers share their pause, so all their requests follow every third record."""
     counts = count(gen_loop, brokers=brokers, fetch_interval_ms=50)
-    assert (counts["timers"], counts["requests"]) == (1, 1)
+    assert (counts["timers"], counts["requests"]) == (1, requests)

@@ -57,7 +57,7 @@ def test_revocation_without_offsets_does_not_delay_the_first_commit():
 def test_what_passes_is_sent_again_after_a_back_off_that_grows():
     kept = commits(A)
     kept.acknowledge(A, 3)
-    for now, pause in [(0, 5), (100, 5), (200, 5), (300, 5), (400, 5), (500, 6), (600, 7)]:
+    for now, pause in [(0, 1), (100, 2), (200, 3), (300, 4), (400, 5), (500, 6), (600, 7)]:
         sent, tenures = kept.take(now)
         assert sent == {A: 3}
         assert kept.settle(now, sent, tenures, {A: PASSING}) == {}
@@ -65,7 +65,7 @@ def test_what_passes_is_sent_again_after_a_back_off_that_grows():
     kept.settle(700, *kept.take(700) + ({A: None},))
     kept.acknowledge(A, 4)
     kept.settle(800, *kept.take(800) + ({A: PASSING},))
-    assert kept.pause(800) == 5
+    assert kept.pause(800) == 1
 
 
 def test_what_was_acknowledged_meanwhile_counts_and_not_what_failed():

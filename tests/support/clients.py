@@ -46,6 +46,9 @@ GROUP = "g"
 # Defaults for every ManagedConsumer; the fixture both_group_protocols sets them.
 GROUP_OPTIONS = {}
 
+# Tests that wait for commits need not wait for the default interval.
+COMMIT_INTERVAL_MS = 100
+
 # The backoff before a JoinGroup request is retried, in milliseconds.
 REBALANCE_BACKOFF_MS = 200
 
@@ -77,7 +80,7 @@ def member_of(cluster, group=GROUP, topics=("t",), **options):
         defaults.update(_timeouts(cluster), max_wait_time=300)
     if _is_real(cluster):
         defaults.update(session_timeout_ms=REAL_SESSION_MS)
-    return connected(ManagedConsumer(addresses_of(cluster), group, topics, **_from_earliest(defaults, options)))
+    return connected(ManagedConsumer(addresses_of(cluster), group, topics, **_member_settings(defaults, options)))
 
 
 def grouped_consumer_of(cluster, zookeeper, group, topics=("t",), **options):
@@ -88,7 +91,7 @@ def grouped_consumer_of(cluster, zookeeper, group, topics=("t",), **options):
         defaults = dict(max_wait_time=300)
     defaults.update(zk_session_timeout_ms=LONG_SESSION_MS)
     return GroupedConsumer(
-        addresses_of(cluster), group, zookeeper.address, topics=topics, **_from_earliest(defaults, options)
+        addresses_of(cluster), group, zookeeper.address, topics=topics, **_member_settings(defaults, options)
     )
 
 
@@ -105,5 +108,6 @@ def _timeouts(cluster):
     return REAL_BROKER_TIMEOUTS if _is_real(cluster) else SHORT_TIMEOUTS
 
 
-def _from_earliest(defaults, options):
-    return dict(defaults, **dict({"auto_offset_reset": "earliest"}, **options))
+def _member_settings(defaults, options):
+    defaults = dict(defaults, auto_offset_reset="earliest", auto_commit_interval_ms=COMMIT_INTERVAL_MS)
+    return dict(defaults, **options)

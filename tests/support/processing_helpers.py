@@ -1,9 +1,21 @@
 """Helpers for tests of process(), in which the consumer group "billing" processes the topic "orders"."""
 
 import kiel
-from tests.support.clients import GROUP_OPTIONS, REAL_BROKER_TIMEOUTS, REAL_SESSION_MS, SHORT_TIMEOUTS
+from tests.support.clients import (
+    COMMIT_INTERVAL_MS,
+    GROUP_OPTIONS,
+    REAL_BROKER_TIMEOUTS,
+    REAL_SESSION_MS,
+    SHORT_TIMEOUTS,
+)
 
-CONSUMER_DEFAULTS = dict(SHORT_TIMEOUTS, heartbeat_interval_ms=200, session_timeout_ms=6000, max_wait_time=300)
+CONSUMER_DEFAULTS = dict(
+    SHORT_TIMEOUTS,
+    heartbeat_interval_ms=200,
+    session_timeout_ms=6000,
+    max_wait_time=300,
+    auto_commit_interval_ms=COMMIT_INTERVAL_MS,
+)
 REAL_CONSUMER_DEFAULTS = {**CONSUMER_DEFAULTS, **REAL_BROKER_TIMEOUTS, "session_timeout_ms": REAL_SESSION_MS}
 SHORT_BACKOFF = dict(backoff_ms=10, backoff_max_ms=50)
 

@@ -8,7 +8,7 @@ from tornado import gen
 
 import kiel
 from kiel.testing import EmbeddedZooKeeper
-from tests.support.clients import connected
+from tests.support.clients import COMMIT_INTERVAL_MS, connected
 from tests.support.waiting import until
 
 GROUPS = ["classic", "consumer", pytest.param("zookeeper", marks=[pytest.mark.real_time, pytest.mark.slow])]
@@ -29,6 +29,7 @@ def connect(request, cluster):
         if kind == "single":
             return kiel.SingleConsumer(cluster.brokers, **options)
         options.setdefault("auto_offset_reset", "earliest")
+        options.setdefault("auto_commit_interval_ms", COMMIT_INTERVAL_MS)
         if kind == "zookeeper":
             return kiel.GroupedConsumer(cluster.brokers, "g", zookeeper.hosts, max_wait_time=100, **options)
         return kiel.ManagedConsumer(cluster.brokers, "g", ["parts"], group_protocol=kind, **options)

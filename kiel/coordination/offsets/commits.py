@@ -55,7 +55,7 @@ _NOT_HELD = PartitionCommit()  # only for reading
 class Commits(object):
     """An acknowledgement or a result counts only within its tenure, because another owner may have committed since.
 
-    :param interval: the minimum time between automatic commits
+    :param interval: the minimum time between automatic commits, except for the retry of a failed one
     :param backoff: returns the time until a retry, given the number of earlier failures
     """
 
@@ -257,7 +257,7 @@ class Commits(object):
                     news[tp] = error
                 partition.refusal = error
         if PENDING in retried:
-            self._not_before = max(self._not_before, now + self._backoff(self._failures))
+            self._not_before = now + self._backoff(self._failures)
         self._failures = self._failures + 1 if PENDING in retried else 0
         if UNKNOWN in retried:
             self._unknown_not_before = now + self._backoff(self._unknown_failures)

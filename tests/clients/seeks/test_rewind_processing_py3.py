@@ -10,12 +10,13 @@ from kiel.processing import context
 from kiel.processing.partition_state import MAX_STARTS
 from kiel.testing.state.errors import codes
 from tests.clients.test_consumer_py3 import run
-from tests.support import ranges
+from tests.support import ranges, seek_handlers
 from tests.support.intercepting_proxy import InterceptingProxy
 from tests.support.seek_handlers import Handler, either_committer, handled_by_successor
 from tests.support.waiting import until
 
 connect = ranges.connect
+long_transactions = seek_handlers.long_transactions
 
 
 class Copier(Handler):
