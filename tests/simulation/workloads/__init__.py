@@ -19,6 +19,7 @@ from tests.simulation.workloads import (
     share_operations,
     single_consumers,
     sinks,
+    skips,
     start_positions,
     subscriptions,
     tables,
@@ -178,4 +179,12 @@ WORKLOADS["manual-transform"] = dataclasses.replace(
     run=manual_workers.run_transform,
     weight=4,
     spares=("tour", "process", "share", "transactions", "group", "grouped"),
+)
+WORKLOADS["group-skip"] = Workload(
+    skips.run,
+    2,
+    skips.TOPICS,
+    excluded_faults=tuple(name for name in FAULTS if name not in skips.FAULTS),
+    fault_seconds=(10, 20),
+    spares=("tour",),
 )
