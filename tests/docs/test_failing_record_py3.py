@@ -15,7 +15,7 @@ from tests.support import commands
 from tests.support.waiting import until
 
 PROCEDURE = blocks.page("docs/troubleshooting.rst").split(".. _failing-record:")[1].split("One partition is stuck")[0]
-LOG_LINE, COPY, PRINT, SKIP, REPLAY = re.findall(r"(?m)^ {7}(\S.*)", PROCEDURE)
+LOG_LINE, SKIP, REPLAY = re.findall(r"(?m)^ {4}(\S.*)", PROCEDURE)[:3]
 BAD_ORDER = {"item": "tea"}
 
 pytestmark = [pytest.mark.slow, pytest.mark.kafka]
@@ -31,7 +31,7 @@ def test_procedure_skips_and_replays_only_the_bad_record(kafka, zookeeper, tmp_p
         if all([record.value["id"] for record in records]):
             handled.extend(records)
 
-    async def run_member(handler, is_finished):
+    async def run_member(handler, operate):
         settings = {"topics": [name], "auto_offset_reset": "earliest"}
         if kind == "zookeeper":
             member = kiel.GroupedConsumer(kafka.bootstrap, name, [zookeeper.address], **settings)
@@ -40,7 +40,7 @@ def test_procedure_skips_and_replays_only_the_bad_record(kafka, zookeeper, tmp_p
         async with member:
             handle = handler if batch else lambda record: handler([record])
             loop = kiel.consume_until_closed(member, name, handle, records=True, batch=batch)
-            await until(is_finished)
+            await operate()
         await loop
 
     async def produce(partition, orders, **options):
@@ -48,7 +48,7 @@ def test_procedure_skips_and_replays_only_the_bad_record(kafka, zookeeper, tmp_p
             await asyncio.gather(*[producer.produce(name, each, partition=partition, **options) for each in orders])
 
     def enter(command):
-        command = re.sub("orders|billing", name, command).replace("localhost:2181", zookeeper.address)
+        command = re.sub("orders|billing", name, command)
         command = re.sub("^kiel", shlex.quote(sys.executable) + " -m kiel", command)
         shell = ["sh", "-c", "cd %s && %s" % (shlex.quote(str(tmp_path)), command)]
         status, output, errors = commands.run(tmp_path, shell, KIEL_BROKERS=kafka.bootstrap[0])
@@ -61,20 +61,21 @@ def test_procedure_skips_and_replays_only_the_bad_record(kafka, zookeeper, tmp_p
     asyncio.run(produce(2, orders(1, 1200) + [BAD_ORDER] + orders(1201, 1210), key=b"ann", headers=[("via", b"web")]))
     asyncio.run(produce(0, orders(1211, 1220)))
     logged = re.sub("orders|billing", name, re.escape(LOG_LINE).replace("9", r"\d+"))
-    asyncio.run(run_member(faulty_handler, lambda: len(handled) == 1210 and re.search(logged, caplog.text)))
-    asyncio.run(produce(0, orders(1221, 1230)))  # another partition has lag during the reset
 
-    enter(COPY)
-    assert json.loads(json.loads(enter(PRINT))["value"]) == BAD_ORDER
-    skip = SKIP if kind == "zookeeper" else SKIP.partition(" --zookeeper")[0]
-    assert re.search("2 +1,?200 +1,?201", enter(skip + " --yes"))
-    asyncio.run(run_member(faulty_handler, lambda: len(handled) >= 1230))
-    assert sorted(record.value["id"] for record in handled) == list(range(1, 1231))
+    async def skip():
+        await until(lambda: len(handled) == 1210 and re.search(logged, caplog.text))
+        await asyncio.get_running_loop().run_in_executor(None, enter, SKIP + " --yes")
+        await until(lambda: len(handled) >= 1220)
+
+    asyncio.run(run_member(faulty_handler, skip))
+    assert json.loads(json.loads(enter("cat bad.jsonl"))["value"]) == BAD_ORDER
+    assert sorted(record.value["id"] for record in handled) == list(range(1, 1221))
 
     enter(REPLAY)
     replayed = []
-    asyncio.run(run_member(replayed.extend, lambda: replayed))
+    asyncio.run(run_member(replayed.extend, lambda: until(lambda: replayed)))
     (record,) = replayed
     assert (record.partition, record.key, record.value) == (2, b"ann", BAD_ORDER)
     assert list(record.headers) == [("via", b"web")]
     logbook.expect("the handler failed for")
+    logbook.expect("at offset 1200, as requested")

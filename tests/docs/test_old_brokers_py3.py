@@ -14,9 +14,14 @@ from tests.support import commands
 from tests.support.old_kafka import OldKafka
 from tests.support.waiting import block_until
 
-CONFIG, START_SHOP, SKIP_RECORD = (text for _, text in blocks.with_languages("docs/old_brokers.rst"))
+CONFIG, START_SHOP = (text for _, text in blocks.with_languages("docs/old_brokers.rst"))
 DELETE_RECORDS, RESET = (text for _, text in blocks.with_languages("docs/deleted_topics.rst"))
 CREATE_TOPICS = START_SHOP.partition("python ")[0]
+SKIP_RECORD = """
+kiel groups reset billing --offsets orders:2=1200 --zookeeper localhost:2181
+kiel groups skip billing orders:2=1200 --zookeeper localhost:2181 --yes > bad.jsonl
+kiel produce orders bad.jsonl --restore
+"""
 
 pytestmark = [pytest.mark.release, pytest.mark.kafka, pytest.mark.timeout(600)]
 
@@ -60,7 +65,7 @@ def test_bad_record_is_skipped_and_replayed_on_kafka_0_9(tmp_path, zookeeper):
         terminal = Terminal(tmp_path, broker, zookeeper)
         terminal.enter(CREATE_TOPICS)
         terminal.enter("seq 0 1202 | kiel produce orders -p 2 -b localhost:9092")
-        terminal.enter(SKIP_RECORD)
+        terminal.enter("export KIEL_BROKERS=localhost:9092\n" + SKIP_RECORD)
         assert committed(broker) == {2: 1201}
 
         terminal.configure(CONFIG)
