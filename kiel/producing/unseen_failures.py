@@ -186,6 +186,8 @@ def _drop_tracebacks(error):
     errors = [error]
     for each in errors:
         BaseException.with_traceback(each, None)
-        for cause in each.__cause__, each.__context__, vars(each).get("cause"):
+        # The context may be an exception that the application is still handling, which must keep its traceback.
+        each.__context__ = None
+        for cause in each.__cause__, vars(each).get("cause"):
             if isinstance(cause, BaseException) and not any(cause is known for known in errors):
                 errors.append(cause)

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import traceback
 
 import pytest
 
@@ -121,3 +122,25 @@ def test_shutdown_raises_an_earlier_discarded_failure(cluster, logbook):
 
     with pytest.raises(kiel.RecordsLostError, match="cannot serialize"):
         asyncio.run(scenario())
+
+
+def test_failure_in_an_except_block_keeps_the_applications_traceback(cluster):
+    def charge():
+        raise KeyError("card")
+
+    async def report(producer):
+        try:
+            charge()
+        except KeyError as error:
+            sent = producer.produce("errors", {"error": error})
+            await asyncio.sleep(0)
+            assert sent.done()
+            return traceback.format_exc()
+
+    async def scenario():
+        async with kiel.Producer(cluster.brokers) as producer:
+            assert "in charge" in await report(producer)
+            with pytest.raises(kiel.RecordsLostError):
+                await producer.flush()
+
+    asyncio.run(scenario())
