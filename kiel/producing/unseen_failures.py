@@ -35,6 +35,9 @@ def _references(failure):
 # This depends on the Python version.
 _LAST_REFERENCE = _references((object(),))
 
+# A failure keeps its traceback and its message until it is examined, so a burst does not wait for the next iteration.
+MAX_RECENT = 100
+
 
 class UnseenFailures(object):
     """``reported`` is the number of unseen failures that have been raised. No sweep is needed until ``has_watched``.
@@ -79,6 +82,8 @@ class UnseenFailures(object):
             _silence(failure)
             return
         self.has_watched = True
+        if len(self._recent) >= MAX_RECENT:
+            self._examine_recent()
         if not self._recent:
             self._loop().add_callback(self._examine_recent)
         self._recent.append(failure)

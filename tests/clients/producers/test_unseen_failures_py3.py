@@ -3,10 +3,12 @@
 import asyncio
 import gc
 import traceback
+import weakref
 
 import pytest
 
 import kiel
+from kiel.producing.unseen_failures import MAX_RECENT
 
 pytestmark = pytest.mark.embedded
 
@@ -144,3 +146,24 @@ def test_failure_in_an_except_block_keeps_the_applications_traceback(cluster):
                 await producer.flush()
 
     asyncio.run(scenario())
+
+
+def test_burst_of_failures_does_not_retain_every_message(cluster):
+    class Unserializable:
+        pass
+
+    count = 3 * MAX_RECENT
+    alive = weakref.WeakSet()
+
+    async def scenario():
+        async with kiel.Producer(cluster.brokers) as producer:
+            for _ in range(count):
+                message = Unserializable()
+                alive.add(message)
+                producer.produce("events", message)
+            gc.collect()
+            assert len(alive) <= MAX_RECENT
+
+    with pytest.raises(kiel.RecordsLostError) as raised:
+        asyncio.run(scenario())
+    assert raised.value.count == count
