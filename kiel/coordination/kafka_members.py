@@ -3,6 +3,7 @@
 from tornado import gen
 
 from kiel import escaping
+from kiel.coordination.assigned_topics import read_description
 from kiel.coordination.offsets import LANE
 from kiel.exc import KielError
 from kiel.groups import verdict
@@ -58,9 +59,12 @@ def until_gone(group):
 @gen.coroutine
 def _state(group, broker_id, request):
     # type: (GroupContext, int, Request) -> Any
-    """Return the group's state, which is DEAD if this request does not know the group."""
-    results = yield group.client.send({broker_id: request}, lane=LANE)
-    result = results[broker_id]
+    """Return the group's state, which is DEAD if this request does not know the group.
+
+    This bypasses the response handlers, because a subclass may have one for its own DescribeGroups requests.
+    """
+    connection = yield group.client.cluster.connection(broker_id, LANE)
+    result = read_description((yield connection.send(request)))
     if getattr(result, "name", None) in _NO_SUCH_GROUP:
         raise gen.Return(DEAD)
     if isinstance(result, KielError):
