@@ -266,6 +266,19 @@ def test_rebalance_does_not_wait_for_unread_batch(cluster):
 
 
 @on_loop()
+def test_rebalance_keeps_unread_batch_of_deleted_topic(cluster, logbook, caplog):
+    consumer = yield member_of(cluster, metadata_max_age_ms=1000)
+    (call,) = yield abandoned(consumer)
+    cluster.delete_topic("t")
+    yield until(lambda: "t" not in consumer.cluster.topics)
+    other = yield member_of(cluster)
+    yield until(lambda: "a rebalance has waited" in caplog.text)
+    assert [each.value for each in call.result()] == [0, 1, 2]
+    yield [consumer.close(), other.close()]
+    logbook.allow("does not exist")
+
+
+@on_loop()
 def test_shutdown_does_not_wait_for_unread_batch(cluster):
     consumer = yield member_of(cluster)
     (call,) = yield abandoned(consumer)
