@@ -184,13 +184,14 @@ class Handover(Returnable):
 
     offer = None  # type: Optional[Offer]
 
-    def result(self, *timeout):
-        # type: (*Any) -> Any
+    def result(self, timeout=None):
+        # type: (Optional[float]) -> Any
+        """Tornado's Future on Python 2.7 accepts `timeout`, and ignores it too."""
         if self.offer is not None and not is_tornado_discarding(sys._getframe(1)):
             self.take_offer()
         if self._waiting_task is not None:
             self._watch_task(sys._getframe(1))
-        return Future.result(self, *timeout)
+        return Future.result(self)
 
     def take_offer(self):
         # type: () -> None

@@ -125,7 +125,15 @@ def read_in_callback(call):
     return batch
 
 
-@pytest.mark.parametrize("read", [read_in_time, read_from_dict, read_after_timeout, read_in_callback])
+@gen.coroutine
+def read_with_keyword(call):
+    yield completion(call)
+    raise gen.Return(call.result(timeout=0))
+
+
+@pytest.mark.parametrize(
+    "read", [read_in_time, read_from_dict, read_after_timeout, read_in_callback, read_with_keyword]
+)
 @on_loop()
 def test_batch_that_was_read_is_acknowledged(cluster, read):
     consumer = yield member_of(cluster)
