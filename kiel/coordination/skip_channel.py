@@ -108,6 +108,7 @@ class SkipChannel(object):
         try:
             if self._coordinator is None:
                 yield self._find_coordinator()
+            assert self._coordinator is not None
             connection = yield self._client.cluster.connection(self._coordinator, LANE)
             response = yield connection.send(request, TIMEOUT_MS)
         except KielError:

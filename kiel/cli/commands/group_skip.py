@@ -173,7 +173,7 @@ class SkipCommand:
     async def _log_range(self) -> Tuple[int, int]:
         return (await self._admin.list_offsets(self._selection))[self._topic][self._partition]
 
-    async def _first_record(self, start: int, end: int, isolation_level: str = "read_uncommitted") -> Optional[Record]:
+    async def _first_record(self, start: int, end: int, read_committed: bool = False) -> Optional[Record]:
         """Return the first raw record from `start` to before `end`."""
         log_start, log_end = await self._log_range()
         wanted = OffsetRange({self._partition: max(start, log_start)}, {self._partition: min(end, log_end)})
@@ -183,7 +183,7 @@ class SkipCommand:
         async with SingleConsumer(
             deserializer=bytes,
             partitions=self._selection,
-            isolation_level=isolation_level,
+            isolation_level="read_committed" if read_committed else "read_uncommitted",
             max_wait_time=BOUNDED_WAIT_MS,
             **self._settings,
         ) as consumer:
@@ -261,7 +261,7 @@ class SkipCommand:
         except AdminError as error:
             return position if committed.offset < self._offset else "%s, and %s" % (position, error)
         # Transactions and compaction leave offsets without records.
-        earlier = await self._first_record(committed.offset, self._offset, "read_committed")
+        earlier = await self._first_record(committed.offset, self._offset, read_committed=True)
         return None if earlier is None else position
 
     async def _move_committed_offset(self, record: Record) -> None:
