@@ -6,7 +6,6 @@ from benchmarks.scenarios import (
     AIOKAFKA,
     BARE_LOOP,
     CONFLUENT,
-    FETCH_INTERVAL,
     FLOOR,
     INSTALLED,
     KAFKA_PYTHON,
@@ -30,8 +29,11 @@ def _at_most(scenario, figure, factor, other):
 
 
 def _goals():
-    yield _at_most("cluster-200", "cpu_us", 0.9, AIOKAFKA)
-    yield Goal(("cluster-200", FETCH_INTERVAL), [("cluster-200", AIOKAFKA)], "cpu_us", None, 0.7, " times")
+    for rate, factor in (10, 1), (200, 0.75), (500, 0.4), (2000, 0.25):
+        yield _at_most("cluster-%d" % rate, "cpu_us", factor, AIOKAFKA)
+    for scenario in "cluster-500", "cluster-2000":
+        yield Goal((scenario, KIEL), [], "latency_ms", None, 16, " ms")
+        yield Goal((scenario, KIEL), [], "latency_p99_ms", None, 35, " ms")
     for scenario in "live-500", "live-5000":
         yield _at_most(scenario, "cpu_us", 0.75, AIOKAFKA)
     for name, factor, other in (
@@ -64,7 +66,7 @@ def _goals():
 GOALS = list(_goals())
 FIGURES = {
     "rate": "throughput", "latency_ms": "p50 latency", "peak_mib": "peak memory", "cpu_us": "CPU time per record",
-    "quiet_ms": "CPU time per second", "import_ms": "import time",
+    "quiet_ms": "CPU time per second", "import_ms": "import time", "latency_p99_ms": "p99 latency",
     "delay_p99_ms": "p99 event-loop lag", "delay_max_ms": "max event-loop lag",
 }  # fmt: skip
 
@@ -94,8 +96,6 @@ def lines(results):
         if outcome is not None:
             bound = "at most %g" % goal.most if goal.least is None else "at least %g" % goal.least
             subject = "%s, %s" % (SCENARIOS[goal.mine[0]].title, FIGURES[goal.figure])
-            if goal.mine[1] != KIEL:
-                subject += " of " + goal.mine[1]
             yield "%s: %s%s%s; measured %s" % (subject, bound, goal.unit, _whose(goal), outcome)
 
 

@@ -15,8 +15,8 @@ MISSED_RATE = "A run missed this rate by more than 10%."
 HEADINGS = {
     KIEL: "kiel",
     scenarios.PURE: "kiel (pure)",
-    scenarios.FETCH_INTERVAL: "kiel (interval)",
     scenarios.AIOKAFKA: "aiokafka",
+    scenarios.MIN_BYTES: "aiokafka (min bytes)",
     scenarios.YIELDING: "aiokafka (yielding)",
     scenarios.CONFLUENT_AIO: "confluent (asyncio)",
     scenarios.CONFLUENT_THREAD: "confluent (thread)",
@@ -24,8 +24,8 @@ HEADINGS = {
     scenarios.KAFKA_PYTHON: "kafka-python",
     scenarios.DISPATCH: "floor",
 }
-# These columns are not alternatives to kiel.
-NOT_PEERS = ("kiel", "kiel (pure)", "kiel (interval)", "floor", "leader election")
+# The ratios omit these columns: they are no alternatives to kiel, or are tuned for one kind of traffic.
+NOT_PEERS = ("kiel", "kiel (pure)", "aiokafka (min bytes)", "floor", "leader election")
 
 # (scenario, metric, unit for the label or None)
 Selection = Tuple[str, str, Optional[str]]

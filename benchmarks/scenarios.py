@@ -17,7 +17,7 @@ The job that a process gets (benchmarks/measure.py) is made of JOB, the client's
 - ``link``: "plain", "tls" or "delayed"; ``ca_file``: the certificate to trust, or None without TLS
 - ``json``: whether values take the client's usual JSON path; ``sampled``: whether a tracer records spans
 - ``idempotent``: whether the peers enable idempotence, as kiel always does; ``isolation_level``: the consumer's
-- ``live_rate``: the records per second that another process produces; ``settings``: for kiel's live or idle consumer
+- ``live_rate``: the records per second that another process produces; ``settings``: for aiokafka's live consumer
 - ``yields``: whether aiokafka's consume loop yields to the event loop after each batch
 - ``until_closed``: whether kiel's consume loop is ``consume_until_closed()``
 - ``replicated``: whether it runs on three brokers; ``python313``: whether the clients run on Python 3.13
@@ -29,8 +29,7 @@ CONFLUENT, INSTALLED = "confluent-kafka", "confluent-kafka-untuned"
 AIOKAFKA, YIELDING, KAFKA_PYTHON = "aiokafka", "aiokafka-yielding", "kafka-python"
 CONFLUENT_AIO, CONFLUENT_THREAD = "confluent-kafka-aio", "confluent-kafka-thread"
 FLOOR, BARE_LOOP = "floor", "bare-loop"
-MIN_BYTES, DISPATCH = "kiel-min-bytes", "dispatch-floor"
-FETCH_INTERVAL = "kiel-fetch-interval"
+MIN_BYTES, DISPATCH = "aiokafka-min-bytes", "dispatch-floor"
 
 Client = collections.namedtuple("Client", ("name", "job", "environment"))
 CLIENTS = collections.OrderedDict(
@@ -38,12 +37,13 @@ CLIENTS = collections.OrderedDict(
     for client in (
         Client(KIEL, {"module": "with_kiel"}, {}),
         Client(PURE, {"module": "with_kiel"}, {"KIEL_PURE": "1"}),
-        Client(FETCH_INTERVAL, {"module": "with_kiel", "settings": {"fetch_interval_ms": 20}}, {}),
-        Client(MIN_BYTES, {"module": "with_kiel", "settings": {"min_bytes": 65536, "max_wait_time": 100}}, {}),
         Client(DISPATCH, {"module": "with_dispatch"}, {}),
         Client(CONFLUENT, {"module": "with_confluent", "tuned": True}, {}),
         Client(INSTALLED, {"module": "with_confluent"}, {}),
         Client(AIOKAFKA, {"module": "with_aiokafka"}, {}),
+        Client(
+            MIN_BYTES, {"module": "with_aiokafka", "settings": {"fetch_min_bytes": 65536, "fetch_max_wait_ms": 25}}, {}
+        ),
         Client(YIELDING, {"module": "with_aiokafka", "yields": True}, {}),
         Client(KAFKA_PYTHON, {"module": "with_kafka_python"}, {}),
         Client(CONFLUENT_AIO, {"module": "with_confluent_aio"}, {}),
@@ -115,8 +115,9 @@ WEB = Scenario("loop", "Consume in a web server", SIX_PARTITIONS, ON_LOOP + (PUR
 
 def _live(rate):
     """A consumer that is caught up, as in most web applications."""
-    clients = (KIEL, AIOKAFKA, CONFLUENT, DISPATCH, FETCH_INTERVAL, MIN_BYTES)
-    job = dict(MEMBER, work="live", grouped=True, live_rate=rate, warm_up=0.25)
+    clients = (KIEL, AIOKAFKA, CONFLUENT, DISPATCH)
+    # kiel samples the traffic for half a second before it paces its fetches.
+    job = dict(MEMBER, work="live", grouped=True, live_rate=rate, warm_up=1)
     return Scenario("live-%d" % rate, "{:,} records/s".format(rate), LIVE_ORDERS, clients, job)
 
 
@@ -129,7 +130,7 @@ def _until_closed(name, title, scenario, **changes):
 def _replicated(rate, **changes):
     """Live traffic on three brokers."""
     job = dict(_live(rate).job, replicated=True, **changes)
-    clients = (KIEL, AIOKAFKA, CONFLUENT, FETCH_INTERVAL, MIN_BYTES)
+    clients = (KIEL, AIOKAFKA, MIN_BYTES, CONFLUENT)
     return Scenario("cluster-%d" % rate, "Three brokers, {:,} records/s".format(rate), LIVE_ORDERS, clients, job)
 
 
@@ -192,7 +193,7 @@ def _others():
     job = {"work": "echo", "group": "echo"}
     yield Scenario("echo", "Produce and consume 200 records/s", ONE, ON_LOOP, job, (FLOOR,))
     job = {"work": "quiet", "seconds": 6, "group": "quiet"}
-    yield Scenario("quiet", "Idle group member", ONE, ON_LOOP + (FETCH_INTERVAL, MIN_BYTES), job)
+    yield Scenario("quiet", "Idle group member", ONE, ON_LOOP, job)
     # A blocking client would need 1,000 threads, whose contention for the GIL would decide its figure.
     job = {"work": "handle", "group": "handlers", "handler_ms": 100, "warm_up": 3}
     yield Scenario("handle-waiting", "1,000 handlers of 100 ms", SIX_PARTITIONS, (KIEL,), job, (BARE_LOOP,))
@@ -224,8 +225,8 @@ LIVE = [
 ]
 # A run of two seconds would have only 20 records, and usually none of the peers' commits.
 CLUSTER_10 = _replicated(10, seconds=5)
-CLUSTER_200, CLUSTER_2000 = _replicated(200), _replicated(2000)
-CLUSTER = [CLUSTER_10, CLUSTER_200, CLUSTER_2000]
+CLUSTER_200, CLUSTER_500, CLUSTER_2000 = _replicated(200), _replicated(500), _replicated(2000)
+CLUSTER = [CLUSTER_10, CLUSTER_200, CLUSTER_500, CLUSTER_2000]
 CLUSTER_PYTHON313 = [_on_python313(CLUSTER_200), _on_python313(CLUSTER_2000)]
 # The README's scenarios come first, because a time limit skips the end of the last round.
 SCENARIOS = collections.OrderedDict(

@@ -22,6 +22,12 @@ WORKLOADS = {
     ("cluster-200", "Three brokers, 200 records/s (CPU µs/record)"): (
         "Live traffic on three brokers at 200 records/s, CPU time (µs/record)"
     ),
+    ("cluster-2000", "Three brokers, 2,000 records/s (CPU µs/record)"): (
+        "Live traffic on three brokers at 2,000 records/s, CPU time (µs/record)"
+    ),
+    ("cluster-2000", "Three brokers, 2,000 records/s (p50 ms)"): (
+        "Live traffic on three brokers at 2,000 records/s, median latency (ms)"
+    ),
     ("until-closed-live-5000", "5,000 records/s, consume_until_closed() (CPU µs/record)"): (
         "``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record)"
     ),

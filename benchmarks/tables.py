@@ -8,17 +8,18 @@ from benchmarks.footnotes import Footnotes
 from benchmarks.provenance import Saved
 from benchmarks.rows import Row, Selection
 
-LIVE: List[Selection] = [
-    (each.name, metric, unit)
-    for metric, unit in (("cpu_us", "CPU µs/record"), ("latency_ms", "p50 ms"), ("latency_p99_ms", "p99 ms"))
-    for each in scenarios.LIVE
-]
-# A run has too few records for a p99.
-CLUSTER: List[Selection] = [
-    (each.name, metric, unit)
-    for metric, unit in (("cpu_us", "CPU µs/record"), ("latency_ms", "p50 ms"))
-    for each in scenarios.CLUSTER + scenarios.CLUSTER_PYTHON313
-]
+CPU, P50, P99 = ("cpu_us", "CPU µs/record"), ("latency_ms", "p50 ms"), ("latency_p99_ms", "p99 ms")
+
+
+def _live_rows(live: Sequence[scenarios.Scenario]) -> List[Selection]:
+    """Each scenario's latency follows its CPU time. Below 500 records/s, a run has too few records for a p99."""
+    selections: List[Selection] = []
+    for each in live:
+        metrics = [CPU, P50, P99] if each.job["live_rate"] >= 500 else [CPU, P50]
+        selections += [(each.name, metric, unit) for metric, unit in metrics]
+    return selections
+
+
 # {name of the marker in measured.inc: rows}
 TABLES: Dict[str, List[Selection]] = {
     "consume-loop": [
@@ -26,8 +27,8 @@ TABLES: Dict[str, List[Selection]] = {
         for metric, unit in (("rate", "records/s"), ("cpu_us", "CPU µs/record"))
         for each in scenarios.CONSUME_LOOPS
     ],
-    "live": LIVE,
-    "cluster": CLUSTER,
+    "live": _live_rows(scenarios.LIVE),
+    "cluster": _live_rows(scenarios.CLUSTER + scenarios.CLUSTER_PYTHON313),
     "service-cpu": [(each.name, "cpu_us", None) for each in scenarios.SERVICE],
     "bulk": [(each.name, "rate", None) for each in scenarios.BULK],
     "latency": [
@@ -51,19 +52,12 @@ TABLES: Dict[str, List[Selection]] = {
     ],
 }
 
-# A tuned client's ratio compares it with kiel's defaults, never with an untuned peer.
-TUNED_CLIENTS = {scenarios.FETCH_INTERVAL: "``fetch_interval_ms``", scenarios.MIN_BYTES: "``min_bytes``"}
-TUNING: List[Selection] = [*CLUSTER, *LIVE, ("quiet", "quiet_ms", "CPU ms/s")]
-
 # The README's figures, all of them costs: {(scenario or suite, label on the performance page): label in the README}
 HEADLINES = {
     ("loop", "Consume in a web server (event-loop lag, p99)"): (
         "p99 event-loop lag while a web server consumes a backlog (ms)"
     ),
     ("service-batches", "Consume batches"): "CPU time per record in a JSON backlog (µs)",
-    ("cluster-200", "Three brokers, 200 records/s (CPU µs/record)"): (
-        "CPU time per record, caught up on three brokers at 200 records/s (µs)"
-    ),
     ("broker_faults", "Dead host, longest wait (s)"): "Longest `produce()` when a broker's host dies (s)",
 }
 # {heading in the README: {heading on the performance page: format of its figure}}
@@ -74,6 +68,16 @@ HEADLINE_COLUMNS = {
         "confluent (asyncio)": "%s (asyncio)",
         "confluent (blocking)": "%s (blocking)",
     },
+}
+LIVE_INTRODUCTION = (
+    "For a consumer that is caught up on three brokers, each cell is CPU time per record (µs) / median latency (ms)."
+)
+# {heading on the performance page: heading in the README}
+LIVE_COLUMNS = {
+    "kiel": "kiel",
+    "aiokafka": "aiokafka",
+    "aiokafka (min bytes)": "aiokafka with `fetch_min_bytes`",
+    "confluent (blocking)": "confluent-kafka (blocking)",
 }
 
 
@@ -127,29 +131,6 @@ def _comparison_table(saved: Saved, table: List[Row]) -> str:
     return _rst_table(saved, table, ["kiel", *others, "ratio"], cells)
 
 
-def _tuned_cells(row: Row, setting: str) -> List[str]:
-    if setting not in row.by_heading:
-        return ["", ""]
-    ratio = figures.RatioOfMedians(row.by_heading[setting], row.by_heading["kiel"])
-    return ["", ""] if ratio.is_inconclusive else [_median(row, setting), str(ratio)]
-
-
-def _tuning_table(saved: Saved) -> str:
-    """The figures of kiel's defaults are in the other tables."""
-    table = []
-    cells = []
-    for selection in TUNING:
-        row = rows.of_scenario(saved, selection, {scenarios.KIEL: "kiel", **TUNED_CLIENTS})
-        if row is None:
-            continue
-        row_cells = [cell for setting in TUNED_CLIENTS.values() for cell in _tuned_cells(row, setting)]
-        if any(row_cells):
-            table.append(row)
-            cells.append(row_cells)
-    headings = [heading for setting in TUNED_CLIENTS.values() for heading in (setting, "ratio")]
-    return _rst_table(saved, table, headings, cells)
-
-
 def _comparisons(saved: Saved) -> Dict[str, List[Row]]:
     tables = {name: rows.of_scenarios(saved, selections) for name, selections in TABLES.items()}
     tables.update((name, rows.of_suite(saved, name)) for name in suites.PUBLISHED)
@@ -162,7 +143,7 @@ def _published_rows(saved: Saved) -> Dict[Tuple[str, str], Row]:
 
 def rst(saved: Saved) -> Iterator[str]:
     """Yield the parts of measured.inc. docs/performance.rst includes each by its markers."""
-    parts = {"machine": "Environment: %s." % provenance.environment(saved["machine"]), "tuning": _tuning_table(saved)}
+    parts = {"machine": "Environment: %s." % provenance.environment(saved["machine"])}
     parts.update((name, _comparison_table(saved, table)) for name, table in _comparisons(saved).items())
     parts["summary"] = summary.rst(_published_rows(saved))
     for name, part in parts.items():
@@ -178,20 +159,45 @@ def _headline_cell(row: Row, formats: Dict[str, str]) -> str:
     return ", or ".join(cells)
 
 
+def _markdown(grid: List[List[str]]) -> str:
+    heading, *body = grid
+    rule = ["---"] + ["---:"] * (len(heading) - 1)
+    return "\n".join("| %s |" % " | ".join(cells) for cells in [heading, rule, *body])
+
+
+def _live_pairs(saved: Saved) -> Iterator[Tuple[int, Row, Row]]:
+    """Yield each measured rate on three brokers, with its rows of CPU time and median latency."""
+    for each in scenarios.CLUSTER:
+        found = rows.of_scenarios(saved, [(each.name, *CPU), (each.name, *P50)])
+        if len(found) == 2:
+            yield each.job["live_rate"], found[0], found[1]
+
+
+def _live_cell(cpu: Row, latency: Row, heading: str) -> str:
+    return "%s / %s" % (_median(cpu, heading), _median(latency, heading)) if heading in cpu.by_heading else ""
+
+
 def headlines(saved: Saved) -> str:
     """Return some rows of the performance page in Markdown, for the README."""
     published = _published_rows(saved)
     footnotes = Footnotes()
     versions = set()
-    grid = [["Lower is better", "kiel", *HEADLINE_COLUMNS], ["---", "---:"] + ["---:"] * len(HEADLINE_COLUMNS)]
-    for key, label in HEADLINES.items():
-        if key not in published:
-            continue
-        row = published[key]
+
+    def marked(label: str, row: Row) -> str:
         versions.add(provenance.machine_of(saved, row.source)["kiel"])
-        markers = "".join(footnotes.marker(note) for note in row.all_notes)
-        peers = [_headline_cell(row, formats) for formats in HEADLINE_COLUMNS.values()]
-        grid.append([label + markers, _median(row, "kiel"), *peers])
-    table = "\n".join("| %s |" % " | ".join(cells) for cells in grid)
+        return label + "".join(footnotes.marker(note) for note in row.all_notes)
+
+    grid = [["Lower is better", "kiel", *HEADLINE_COLUMNS]]
+    for key, label in HEADLINES.items():
+        if key in published:
+            row = published[key]
+            peers = [_headline_cell(row, formats) for formats in HEADLINE_COLUMNS.values()]
+            grid.append([marked(label, row), _median(row, "kiel"), *peers])
+    live = [["Records/s", *LIVE_COLUMNS.values()]]
+    for rate, cpu, latency in _live_pairs(saved):
+        live.append([marked(format(rate, ","), cpu), *(_live_cell(cpu, latency, each) for each in LIVE_COLUMNS)])
+    parts = [_markdown(grid)]
+    if len(live) > 1:
+        parts += [LIVE_INTRODUCTION, _markdown(live)]
     caption = "The figures are medians, measured with kiel %s." % " and ".join(sorted(versions))
-    return "\n\n%s\n\n" % "\n\n".join([table, caption, *footnotes.notes()])
+    return "\n\n%s\n\n" % "\n\n".join([*parts, caption, *footnotes.notes()])

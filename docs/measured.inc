@@ -4,30 +4,6 @@ Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kaf
 
 .. end machine
 
-.. begin tuning
-
-==============================================  =====================  ======================  =============  ================
-\                                               ``fetch_interval_ms``                   ratio  ``min_bytes``             ratio
-==============================================  =====================  ======================  =============  ================
-Three brokers, 10 records/s (CPU µs/record)                     1,800   1.032 (0.97–1.1), tie          2,700     1.5 (1.4–1.6)
-Three brokers, 200 records/s (CPU µs/record)                      530        0.80 (0.71–0.83)            260  0.39 (0.36–0.42)
-Three brokers, 2,000 records/s (CPU µs/record)                     70        0.33 (0.32–0.42)             37  0.18 (0.17–0.22)
-Three brokers, 10 records/s (p50 ms)                              1.6  0.95 (0.91–1.006), tie             54        32 (30–33)
-Three brokers, 200 records/s (p50 ms)                              11           7.8 (6.6–8.1)             28        20 (18–21)
-Three brokers, 2,000 records/s (p50 ms)                            17           1.8 (1.2–1.9)             32     3.5 (2.3–3.6)
-500 records/s (CPU µs/record)                                     110        0.25 (0.22–0.25)             62  0.14 (0.12–0.14)
-5,000 records/s (CPU µs/record)                                    15        0.12 (0.12–0.18)             13  0.11 (0.11–0.16)
-500 records/s (p50 ms)                                             12             17 (8.7–18)             27        40 (19–43)
-5,000 records/s (p50 ms)                                           13           7.1 (3.4–7.4)             15     8.5 (4.1–8.7)
-500 records/s (p99 ms)                                             22             21 (3.6–22)             52       50 (8.0–52)
-5,000 records/s (p99 ms)                                           24           5.8 (2.2–6.6)             28     6.9 (2.6–7.9)
-Idle group member (CPU ms/s)                                      1.6  1.032 (0.999–1.1), tie            6.0     3.9 (3.6–4.0)
-==============================================  =====================  ======================  =============  ================
-
-Measured on 2027-01-04 with kiel 0.19.0.
-
-.. end tuning
-
 .. begin consume-loop
 
 ======================================  =======  ========  ================
@@ -47,22 +23,22 @@ Measured on 2027-01-04 with kiel 0.19.0.
 
 .. begin live
 
-=======================================================  ====  ===============  ========  ====================  =====  ===================
-\                                                        kiel  kiel (interval)  aiokafka  confluent (blocking)  floor                ratio
-=======================================================  ====  ===============  ========  ====================  =====  ===================
-500 records/s (CPU µs/record)                             450              110       510                   100    210        4.4 (4.4–4.8)
-5,000 records/s (CPU µs/record)                           120               15       120                    51     80        2.5 (2.1–2.5)
-500 records/s, consume_until_closed() (CPU µs/record)     580                        500                                   1.2 (1.041–1.2)
-5,000 records/s, consume_until_closed() (CPU µs/record)   140                        120                                     1.1 (1.1–1.1)
-500 records/s (p50 ms)                                   0.68               12      0.75                  0.47   0.51        1.4 (1.3–1.5)
-5,000 records/s (p50 ms)                                  1.8               13       1.7                  0.82    1.2        2.2 (1.6–2.3)
-500 records/s, consume_until_closed() (p50 ms)           0.92                       0.68                                     1.3 (1.2–1.4)
-5,000 records/s, consume_until_closed() (p50 ms)          2.5                        1.7                                     1.5 (1.3–1.5)
-500 records/s (p99 ms)                                    1.1               22       1.1                  0.79   0.87  1.3 (0.79–1.6), tie
-5,000 records/s (p99 ms)                                  4.0               24       3.7                   2.6    3.3        1.6 (1.1–1.9)
-500 records/s, consume_until_closed() (p99 ms)            1.4                        1.1                                      1.3 (1.1–51)
-5,000 records/s, consume_until_closed() (p99 ms)          4.9                        4.0                                     1.2 (1.2–1.6)
-=======================================================  ====  ===============  ========  ====================  =====  ===================
+=======================================================  ====  ========  ====================  =====  ===================
+\                                                        kiel  aiokafka  confluent (blocking)  floor                ratio
+=======================================================  ====  ========  ====================  =====  ===================
+500 records/s (CPU µs/record)                             450       510                   100    210        4.4 (4.4–4.8)
+500 records/s (p50 ms)                                   0.68      0.75                  0.47   0.51        1.4 (1.3–1.5)
+500 records/s (p99 ms)                                    1.1       1.1                  0.79   0.87  1.3 (0.79–1.6), tie
+5,000 records/s (CPU µs/record)                           120       120                    51     80        2.5 (2.1–2.5)
+5,000 records/s (p50 ms)                                  1.8       1.7                  0.82    1.2        2.2 (1.6–2.3)
+5,000 records/s (p99 ms)                                  4.0       3.7                   2.6    3.3        1.6 (1.1–1.9)
+500 records/s, consume_until_closed() (CPU µs/record)     580       500                                   1.2 (1.041–1.2)
+500 records/s, consume_until_closed() (p50 ms)           0.92      0.68                                     1.3 (1.2–1.4)
+500 records/s, consume_until_closed() (p99 ms)            1.4       1.1                                      1.3 (1.1–51)
+5,000 records/s, consume_until_closed() (CPU µs/record)   140       120                                     1.1 (1.1–1.1)
+5,000 records/s, consume_until_closed() (p50 ms)          2.5       1.7                                     1.5 (1.3–1.5)
+5,000 records/s, consume_until_closed() (p99 ms)          4.9       4.0                                     1.2 (1.2–1.6)
+=======================================================  ====  ========  ====================  =====  ===================
 
 Measured on 2027-01-04 with kiel 0.19.0.
 
@@ -70,24 +46,19 @@ Measured on 2027-01-04 with kiel 0.19.0.
 
 .. begin cluster
 
-=========================================================================================  =====  ===============  ========  ====================  =====================
-\                                                                                           kiel  kiel (interval)  aiokafka  confluent (blocking)                  ratio
-=========================================================================================  =====  ===============  ========  ====================  =====================
-Three brokers, 10 records/s (CPU µs/record)                                                1,800            1,800       850                   200           9.0 (8.8–10)
-Three brokers, 200 records/s (CPU µs/record)                                                 660              530       620                   120          5.3 (5.2–5.6)
-Three brokers, 2,000 records/s (CPU µs/record)                                               210               70       200                    63          3.3 (2.6–4.0)
-Three brokers, 200 records/s, consume_until_closed() on Python 3.13 (CPU µs/record) [1]      740                        620                                1.2 (1.2–1.3)
-Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (CPU µs/record) [1]    210                        200                              1.1 (1.039–1.1)
-Three brokers, 10 records/s (p50 ms)                                                         1.7              1.6       1.7                   1.3          1.2 (1.2–1.4)
-Three brokers, 200 records/s (p50 ms)                                                        1.4               11       1.4                   1.1          1.3 (1.2–1.3)
-Three brokers, 2,000 records/s (p50 ms)                                                      9.3               17       7.4                   5.4        1.7 (1.041–2.6)
-Three brokers, 200 records/s, consume_until_closed() on Python 3.13 (p50 ms) [1]             1.4                        1.4                        1.011 (0.99–1.1), tie
-Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (p50 ms) [1]            10                        7.4                                1.4 (1.2–1.6)
-=========================================================================================  =====  ===============  ========  ====================  =====================
+==============================================  =====  ========  ====================  ===============
+\                                                kiel  aiokafka  confluent (blocking)            ratio
+==============================================  =====  ========  ====================  ===============
+Three brokers, 10 records/s (CPU µs/record)     1,800       850                   200     9.0 (8.8–10)
+Three brokers, 10 records/s (p50 ms)              1.7       1.7                   1.3    1.2 (1.2–1.4)
+Three brokers, 200 records/s (CPU µs/record)      660       620                   120    5.3 (5.2–5.6)
+Three brokers, 200 records/s (p50 ms)             1.4       1.4                   1.1    1.3 (1.2–1.3)
+Three brokers, 2,000 records/s (CPU µs/record)    210       200                    63    3.3 (2.6–4.0)
+Three brokers, 2,000 records/s (p50 ms)           9.3       7.4                   5.4  1.7 (1.041–2.6)
+Three brokers, 2,000 records/s (p99 ms)            32        19                    23    1.7 (1.1–2.4)
+==============================================  =====  ========  ====================  ===============
 
 Measured on 2027-01-04 with kiel 0.19.0.
-
-[1] Measured on 2027-01-04 with kiel 0.19.0, compiled record codec; aiokafka 0.15.0, tornado 6.6.2, orjson 3.13.0; Python 3.13.16 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 23, model 1).
 
 .. end cluster
 
@@ -165,13 +136,13 @@ Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. begin resources
 
-================================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
-\                                 kiel  kiel (pure)  kiel (interval)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python             ratio
-================================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
-Import the client (ms)              99                                      61                                        5.6                      18 (17–18)
-Consume (peak MiB)                  42           46                         52                   92                    88            67  0.80 (0.79–0.93)
-Idle group member (CPU ms/s) [1]   1.6                           1.6       1.8                 0.79                                         2.0 (2.0–2.0)
-================================  ====  ===========  ===============  ========  ===================  ====================  ============  ================
+================================  ====  ===========  ========  ===================  ====================  ============  ================
+\                                 kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python             ratio
+================================  ====  ===========  ========  ===================  ====================  ============  ================
+Import the client (ms)              99                     61                                        5.6                      18 (17–18)
+Consume (peak MiB)                  42           46        52                   92                    88            67  0.80 (0.79–0.93)
+Idle group member (CPU ms/s) [1]   1.6                    1.8                 0.79                                         2.0 (2.0–2.0)
+================================  ====  ===========  ========  ===================  ====================  ============  ================
 
 Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
@@ -195,18 +166,6 @@ Produce bursts, sampled trace (CPU µs/record)                          55 (54�
 Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end scaling
-
-.. begin offset_records
-
-=====================================================================  ====  ============  ==========
-\                                                                      kiel  5 s interval       ratio
-=====================================================================  ====  ============  ==========
-Offset records, consuming 500 records/s from 6 partitions (records/s)    60           1.2  50 (49–50)
-=====================================================================  ====  ============  ==========
-
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
-
-.. end offset_records
 
 .. begin avro
 
@@ -344,12 +303,15 @@ Measured on 2027-01-04 with kiel 0.19.0.
 **kiel ties**
 
 - Backlog with keys and headers, CPU time (µs/record): kiel 3.2; confluent (asyncio) 3.3; confluent (blocking) 3.6
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 210; aiokafka 200
 - The shop's highest arrival rate (orders/s): kiel 990; aiokafka 990
 
 **kiel is slower**
 
 - Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 1,800; aiokafka 850; confluent (blocking) 200
 - Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 660; aiokafka 620; confluent (blocking) 120
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 210; confluent (blocking) 63
+- Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 9.3; aiokafka 7.4; confluent (blocking) 5.4
 - ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 140; aiokafka 120
 - ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 2.5; aiokafka 1.7
 - ``process()``, CPU time (µs/record): kiel 15; aiokafka 11; confluent (asyncio) 9.4; confluent (blocking) 3.9

@@ -87,7 +87,7 @@ async def echo(job, meter):
 async def quiet(job, meter):
     # (It is a minute until a member takes its group for quiet.)
     base_state_machine.RECENT_REBALANCE_SECONDS = 1.0
-    consumer = kiel.ManagedConsumer(job.brokers, job.group, job.topics, **job.settings)
+    consumer = kiel.ManagedConsumer(job.brokers, job.group, job.topics)
     await consumer.connect()
     await single_records.quiet(meter, lambda: consumer.consume(job.topics[0]))
     await consumer.close()

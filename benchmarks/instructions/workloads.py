@@ -24,7 +24,7 @@ BURST = 1000
 # Each record advances the virtual clock, so that kiel's time slices end about as often as at full speed.
 RECORD_SECONDS = 10e-6
 WARM_UP_SHARE = 0.2
-# 500 records per second, so an automatic commit follows every 50 records.
+# 500 records per second
 LIVE_INTERVAL_SECONDS = 0.002
 
 
@@ -147,7 +147,9 @@ async def handler_loop(consumer: Any, feed: LiveFeed) -> None:
 
 async def live(read: Callable[..., Any], broker: BrokerProcess, count: int, mark: Mark) -> None:
     """This is not a GroupedConsumer, because the ZooKeeper client's threads cannot run on the virtual clock."""
-    async with kiel.ManagedConsumer(broker.address, "billing", [TOPIC], auto_offset_reset="earliest") as consumer:
+    # The feed waits for the consumer, which would otherwise spend part of the run on trial pauses.
+    settings: Any = {"auto_offset_reset": "earliest", "fetch_interval_ms": 0}
+    async with kiel.ManagedConsumer(broker.address, "billing", [TOPIC], **settings) as consumer:
         await read(consumer, LiveFeed(broker, count, mark))
 
 

@@ -17,14 +17,14 @@ from rejects import is_valid
 from tornado import web
 
 # These match kiel's JSON codecs and its commit interval.
-READING = {"value_deserializer": orjson.loads, "auto_offset_reset": "earliest", "auto_commit_interval_ms": 100}
+READING = {"value_deserializer": orjson.loads, "auto_offset_reset": "earliest", "auto_commit_interval_ms": 1000}
 WRITING = {"value_serializer": lambda value: json.dumps(value).encode(), "key_serializer": str.encode}
 
 
 class Member:
     """A group member that applies the shop's batching settings."""
 
-    def __init__(self, broker: str, group: str, max_poll_records: int, fetch_interval_ms: int, **others: int) -> None:
+    def __init__(self, broker: str, group: str, max_poll_records: int, **others: int) -> None:
         self.client = aiokafka.AIOKafkaConsumer(
             "orders",
             bootstrap_servers=broker,
@@ -34,7 +34,7 @@ class Member:
             **READING,
         )
         self._limit = max_poll_records
-        self._interval = fetch_interval_ms / 1000
+        self._interval = others.get("fetch_interval_ms", 0) / 1000
         self._pauses = 0
 
     def pause(self, seconds: float) -> None:
@@ -53,7 +53,7 @@ class Member:
             orders = [record.value for records in fetched.values() for record in records]
             if not orders:
                 continue
-            if len(orders) < self._limit:
+            if self._interval and len(orders) < self._limit:
                 self.pause(self._interval)  # A sleep would not stop the prefetch.
             yield orders
 

@@ -17,7 +17,6 @@ from typing import Any, Dict, List
 
 NAMES = [module.name for module in pkgutil.iter_modules(__path__) if not module.name.startswith("_")]
 PUBLISHED = [
-    "offset_records",
     "avro",
     "share_group",
     "browser_streams",

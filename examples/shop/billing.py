@@ -6,9 +6,7 @@ from rejects import is_valid
 
 class Billing(object):
     def __init__(self, create_member, producer, rejects):
-        self.consumer = create_member(
-            "billing", fetch_interval_ms=20, max_poll_records=100
-        )
+        self.consumer = create_member("billing", max_poll_records=100)
         self.producer = producer
         self.rejects = rejects
 

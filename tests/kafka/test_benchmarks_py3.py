@@ -71,12 +71,12 @@ def test_timeout_is_reported_but_is_no_error(kafka, monkeypatch, capsys):
 @pytest.mark.release
 def test_live_traffic_rows_are_published(kafka, tmpdir):
     path = str(tmpdir.join("results.json"))
-    options = ["--smoke", "--only", "live-500,offset_records", "--save", path, "--port", str(kafka.port(1))]
+    options = ["--smoke", "--only", "live-500", "--save", path, "--port", str(kafka.port(1))]
     assert main(options) == 0
     saved = report.load(path)
     assert all(saved["results"]["live-500"].values())
     tables = "".join(rst(saved))
-    assert tables.count("500 records/s (p99 ms)") == 2 and "Offset records" in tables
+    assert tables.count("500 records/s (p99 ms)") == 1
 
 
 @pytest.mark.release
@@ -223,14 +223,14 @@ def comparison(label, ours, baseline_name, theirs, **others):
 
 
 def test_readme_has_one_figure_per_client_and_cost(tmpdir):
-    clients = {"kiel": [dict(cpu_us=80, latency_ms=2)] * 5, "kiel-fetch-interval": [dict(cpu_us=20, latency_ms=12)] * 5}
+    clients = {"kiel": [dict(cpu_us=80, latency_ms=2)] * 5, "aiokafka-min-bytes": [dict(cpu_us=20, latency_ms=12)] * 5}
     rows = [
         comparison(fault + ", longest wait", [seconds], "aiokafka", [40])
         for fault, seconds in (("Dead host", 30), ("Dead host with fast_failover", 8), ("Slow broker", 12))
     ]
     readme, _ = publish(tmpdir, (MACHINE, {"cluster-200": clients}), suites={"broker_faults": {"rows": rows}})
-    assert readme.count("\n|") == 4
-    assert "200 records/s (µs) | 80 |  |  |" in readme
+    assert readme.count("\n|") == 6
+    assert "| 200 | 80 / 2.0 |  | 20 / 12 |  |" in readme
     assert "host dies (s) [1] | 30 | 40 |  |" in readme
 
 
@@ -240,15 +240,20 @@ def test_row_has_each_median_once_and_the_ratio_to_the_best_peer(tmpdir):
         "aiokafka": rounds("cpu_us", 20, 80, 90, 50, 60),
         "confluent-kafka": rounds("cpu_us", 8, 15, 10, 10, 25),
         "dispatch-floor": rounds("cpu_us", *[5] * 5),
-        "kiel-fetch-interval": rounds("cpu_us", 1, 2, 9, 8, 20),
     }
     _, tables = publish(tmpdir, (MACHINE, {"live-500": clients}))
-    assert "kiel kiel (interval) aiokafka confluent (blocking) floor ratio" in tables
-    assert "(CPU µs/record) 30 8.0 60 10 5.0 3.0 (1.2–4.0) =" in tables
-    assert "(CPU µs/record) 8.0 0.27 (0.10–0.40) =" in tables
+    assert "kiel aiokafka confluent (blocking) floor ratio" in tables
+    assert "(CPU µs/record) 30 60 10 5.0 3.0 (1.2–4.0) =" in tables
     assert tables.count(" 30 ") == 1
-    readme, _ = publish(tmpdir, (MACHINE, {"cluster-200": clients}))
+    readme, _ = publish(tmpdir, (MACHINE, {"service-batches": clients}))
     assert "| 30 | 60 | 10 (blocking) |" in readme
+
+
+def test_live_ratio_compares_defaults_and_latency_follows_cpu_time(tmpdir):
+    figures = {"kiel": (40, 12), "aiokafka": (200, 2), "aiokafka-min-bytes": (20, 15)}
+    clients = {name: [dict(cpu_us=cpu, latency_ms=latency)] * 5 for name, (cpu, latency) in figures.items()}
+    _, tables = publish(tmpdir, (MACHINE, {"cluster-500": clients, "cluster-2000": clients}))
+    assert "(CPU µs/record) 40 200 20 0.20 (0.20–0.20) Three brokers, 500 records/s (p50 ms) 12 2.0 15 6.0" in tables
 
 
 def test_suite_comparisons_with_one_label_share_a_row_and_its_note(tmpdir):
@@ -274,7 +279,7 @@ def test_saved_results_have_every_headline_and_the_page_includes_every_table():
 
 def test_inconclusive_comparison_is_not_published(tmpdir):
     noisy = [1, 9, 10, 11, 120]
-    clients = dict.fromkeys(["aiokafka", "kiel-min-bytes"], rounds("cpu_us", *noisy))
+    clients = dict.fromkeys(["aiokafka", "aiokafka-min-bytes"], rounds("cpu_us", *noisy))
     clients["kiel"] = rounds("cpu_us", *[10] * 5)
     row = comparison("noisy suite", noisy, "aiokafka", [10] * 5)
     report.save(str(tmpdir.join("results.json")), MACHINE, {}, {"avro": {"rows": [row]}})
@@ -290,7 +295,7 @@ def test_expected_spread_is_published(tmpdir):
 
 @pytest.mark.parametrize("rate, is_marked", [(196, False), (160, True)])
 def test_live_run_that_missed_its_rate_has_a_footnote(tmpdir, rate, is_marked):
-    runs = [{"rate": rate, "cpu_us": 400, "seconds": 2}]
+    runs = [{"rate": rate, "cpu_us": 400, "latency_ms": 2, "seconds": 2}]
     for page in publish(tmpdir, (MACHINE, {"cluster-200": {"kiel": runs}})):
         assert (MISSED_RATE in page) == is_marked
 

@@ -20,6 +20,7 @@ def _member(job: Any, reset: str = "earliest") -> Any:
         group_id=job.group,
         value_deserializer=orjson.loads,
         auto_offset_reset=reset,
+        **job.settings,
     )
 
 

@@ -82,7 +82,8 @@ def _live_loop(consumer: Any, topic: str, meter: Meter) -> Generator[Any, Any, N
 
 
 async def live(job: Any, meter: Meter) -> None:
-    async with kiel.GroupedConsumer(job.brokers, job.group, [job.zookeeper], **job.settings) as consumer:
+    """All settings are defaults, except that it skips the records of earlier runs, as the peers do."""
+    async with kiel.GroupedConsumer(job.brokers, job.group, [job.zookeeper], auto_offset_reset="latest") as consumer:
         read = _handle_live if job.until_closed else _live_loop
         await read(consumer, job.topics[0], meter)
 
