@@ -229,11 +229,15 @@ class FailureTopicAdmin:
         name = spec.name
         source = await self._partitions(spec.source)
         configs = await self._configs(spec.source)
+        replicas = _replication(source)
+        if 0 < replicas < (_min_replicas(configs) or 0):
+            # The source accepts writes with acks=1, but older brokers would refuse every write to such a copy.
+            configs = {**configs, MIN_REPLICAS: configs[MIN_REPLICAS]._replace(value=str(replicas))}
         # Metadata may omit partitions.
         count = max(spec.partitions, max(source, default=0) + 1)
         if not exists:
             candidates = config_candidates(configs, spec.delay)
-            created = await self._create(name, count, _replication(source) or None, candidates)
+            created = await self._create(name, count, replicas or None, candidates)
             if created != candidates[0]:
                 await self.find([name], {name: 1})
                 await self._check_configs(spec, configs)

@@ -39,6 +39,13 @@ def test_new_topics_inherit_min_insync_replicas_without_alter_configs(cluster):
     assert min_replicas_after_start(cluster) == [2, 2]
 
 
+def test_min_insync_replicas_does_not_exceed_the_replication_factor():
+    with EmbeddedCluster(brokers=2) as cluster:
+        cluster.create_topic("orders", 1, replication=2, configs={MIN_REPLICAS: 3})
+        cluster.produce("orders", 1)
+        assert min_replicas_after_start(cluster) == [2, 2]
+
+
 def test_existing_topics_with_the_default_inherit_min_insync_replicas(cluster):
     for topic in DEAD, RETRY:
         cluster.create_topic(topic, 1, replication=3)
