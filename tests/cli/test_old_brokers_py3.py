@@ -83,7 +83,7 @@ def test_lag_reset_and_undo(old, group, kiel_cli, storage):
 def test_reset_refuses_a_group_that_may_be_active(old, group, kiel_cli, storage):
     async def reset_running_group():
         admin = kiel.Admin(old.bootstrap, group.zk_hosts, offset_storage=storage)
-        async with admin, group.member(offset_storage=storage) as consumer:
+        async with admin, group.member(offset_storage=storage, topics=["orders"]) as consumer:
             await consumer.wait_until_ready()
             assert (await admin.list_groups())[group.name].state == "Stable"
             with pytest.raises(kiel.UsageError, match="1 active member"):

@@ -207,7 +207,7 @@ def test_job_ends_if_its_last_records_fail_but_waits_for_an_outage(kafka, start,
     asyncio.run(scenario())
 
 
-def test_read_committed_job_stops_before_an_open_transaction(kafka, start, name):
+def test_job_waits_for_an_open_transaction(kafka, start, name):
     changes = [('"orders"', repr(name)), ('"export"', repr(name))]
 
     async def scenario():
@@ -218,8 +218,10 @@ def test_read_committed_job_stops_before_an_open_transaction(kafka, start, name)
             async with producer.transaction() as transaction:
                 for partition in range(2):
                     await transaction.produce(name, 1, partition=partition)
-                status, lines = await finish(start(kafka.bootstrap, "job.py", *changes))
-        assert (status, [line for line in lines if line.isdigit()]) == (0, ["0"])
+                job = start(kafka.bootstrap, "job.py", *changes)
+                await until(lambda: "0" in job.log().splitlines())
+        status, lines = await finish(job)
+        assert (status, [line for line in lines if line.isdigit()]) == (0, ["0", "1", "1"])
 
     asyncio.run(scenario())
 
@@ -244,7 +246,6 @@ def test_job_rereads_partitions_whose_committed_offset_is_beyond_the_end(kiel_cl
     job["export"] = export
     asyncio.run(scenario())
     assert sorted(handled) == [0, 1, 2]
-    logbook.expect("not stored until its first commit")
     logbook.expect("offset 100 is out of range")
 
 

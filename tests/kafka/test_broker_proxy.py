@@ -55,6 +55,8 @@ def test_group_with_tls_and_scram_survives_a_restart_of_the_proxy(secured_kafka,
     yield [producer.close()] + [app.stop() for app in apps]
     assert sorted(app.values for app in apps) == [list(range(0, 200, 2)), list(range(1, 200, 2))]
     logbook.allow("is unreachable")
+    # The proxy can die during a handshake.
+    logbook.allow("no broker could be reached")
     logbook.allow_tls_failures()
 
 

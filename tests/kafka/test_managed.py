@@ -41,7 +41,8 @@ def test_one_member_goes_on_where_it_stopped(kafka):
     consumer = yield member_of(kafka, "g-one", ["m-one"])
     assert sorted((yield next_values(consumer, "m-one", 9))) == list(range(9))
     assert consumer.allocation == {"m-one": [0, 1, 2]}
-    assert (yield consumer.committed("m-one")) == {0: None, 1: None, 2: None}
+    yield consumer.wait_until_ready()
+    assert (yield consumer.committed("m-one")) == {0: 0, 1: 0, 2: 0}
     assert (yield consumer.consume("m-one")) == []
     while (yield consumer.committed("m-one")) != {0: 3, 1: 3, 2: 3}:
         yield gen.sleep(0.05)
@@ -107,7 +108,7 @@ def test_commit_offsets(kafka, logbook):
     yield consumer.commit_offsets()
     consumer.acknowledge()
     assert consumer.acknowledged == {"m-commit": {0: 5, 1: 5}}
-    assert (yield consumer.committed("m-commit")) == {0: None, 1: None}
+    assert (yield consumer.committed("m-commit")) == {0: 0, 1: 0}
     yield consumer.commit_offsets()
     assert (yield consumer.committed("m-commit")) == {0: 5, 1: 5}
     yield consumer.commit_offsets({"m-commit": {1: 2}}, metadata="x" * 5000)

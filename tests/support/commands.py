@@ -98,7 +98,10 @@ def produce_raw_records(cluster, topic, records):
 
     async def main():
         async with Producer(addresses_of(cluster), serializer=bytes) as producer:
-            calls = [dict(each, timestamp=copied_timestamp(each.get("timestamp"))) for each in records]
+            calls = [dict(each) for each in records]
+            for call in calls:
+                if isinstance(call.get("timestamp"), int):
+                    call["timestamp"] = copied_timestamp(call["timestamp"])
             await asyncio.gather(*[producer.produce(topic, **dict({"partition": 0}, **each)) for each in calls])
 
     asyncio.run(main())
