@@ -226,6 +226,13 @@ class TrackedPartitions:
         partition = self._partitions[tp]
         return partition.position if partition.overflow is None else partition.overflow.cursor
 
+    def is_idle_at(self, tp: TP, position: int) -> bool:
+        """Whether the partition is tracked up to `position`, and has no unfinished record."""
+        partition = self._partitions.get(tp)
+        if partition is None:
+            return False
+        return partition.position == position and not partition.tasks and partition.overflow is None
+
     def passed(self, tp: TP, position: int, is_done: bool = False) -> None:
         """Advance to `position`, past transaction markers or compacted offsets.
 
