@@ -117,6 +117,29 @@ def test_fetched_bytes_are_bounded(kiel_cluster, lag, monkeypatch):
     assert hours(partitions) == [1] * 8 + [None] * 12
 
 
+def test_groups_wait_for_a_failing_broker_concurrently(kiel_cluster, kiel_cli, monkeypatch):
+    monkeypatch.setattr(lag_inspector, "LOOKUP_SECONDS", 0.5)
+    events = []
+    look_up = lag_inspector.LagInspector.first_timestamps
+
+    async def first_timestamps(admin, ranges):
+        events.append("began")
+        results = await look_up(admin, ranges)
+        events.append("ended")
+        return results
+
+    monkeypatch.setattr(lag_inspector.LagInspector, "first_timestamps", first_timestamps)
+    kiel_cluster.create_topic("t")
+    kiel_cluster.produce("t", 0)
+    for group in "abc":
+        assert kiel_cli(kiel_cluster, "groups", "reset", group, "--offsets", "t:0=0", "--yes")[0] == 0
+    kiel_cluster.push_errors("fetch", ["NOT_LEADER_OR_FOLLOWER"] * 1000)
+    status, out, err = kiel_cli(kiel_cluster, "groups", "lag")
+    assert events == ["began"] * 3 + ["ended"] * 3
+    assert status == 0 and [line.split()[-3:] for line in out.splitlines()[1:]] == [["1", "-", "-"]] * 3
+    assert err.count("AGE is unknown for 1 partition(s): the lookup timed out") == 3
+
+
 @async_test
 async def test_owner_is_the_member_that_consumes_the_partition(kiel_cluster, kiel_zookeeper, kiel_cli, logbook):
     kiel_cluster.create_topic("t")

@@ -62,7 +62,9 @@ async def _show(args: argparse.Namespace, admin: LagInspector) -> None:
         if refresh == 0:
             warnings = await _warnings(args, admin, listed, results)
         omissions: List[str] = []
-        detailed = {name: await _with_details(admin, name, lag, omissions) for name, lag in found.items()}
+        # Concurrent lookups wait for a slow broker once, instead of once per group.
+        lookups = [_with_details(admin, name, lag, omissions) for name, lag in found.items()]
+        detailed = dict(zip(found, await asyncio.gather(*lookups)))
         if clears_screen:
             output.show(CLEAR + datetime.datetime.now().strftime("%H:%M:%S"))
         rows = [
@@ -73,7 +75,7 @@ async def _show(args: argparse.Namespace, admin: LagInspector) -> None:
         ]
         command_runner.present(args, detailed, COLUMNS, rows)
         if refresh == 0 or clears_screen:
-            for text in warnings + omissions:
+            for text in warnings + sorted(omissions):
                 output.warn(text)
         checked(results)
         if not args.watch:

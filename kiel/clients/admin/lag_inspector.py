@@ -30,7 +30,7 @@ REQUEST_BYTES = 4 * 1024 * 1024
 # No further request is sent for a group after this many bytes.
 GROUP_BYTES = 32 * 1024 * 1024
 
-_OVER_LIMIT = "a group's lookups stop after %d MiB or %g s; select fewer partitions with --topic"
+_OVER_LIMIT = "a group's lookups stop after %d MiB or %g s; name fewer groups, or select partitions with --topic"
 
 
 class _Search(NamedTuple):
@@ -51,7 +51,7 @@ class LagInspector(Admin):
         deadline = self._lookup_deadline()
         described = (await self._describe_kafka_groups([group], deadline))[group]
         if isinstance(described, KielError) and not is_unknown_group(described):
-            raise described
+            raise _lookup_error(described)
         if getattr(described, "kind", None) == SHARE:
             return {}
         members: List[GroupMember] = getattr(described, "members", [])
@@ -59,7 +59,7 @@ class LagInspector(Admin):
         if not members and self._observer is not None:
             found = await self._query_zookeeper(deadline, self._observer.members(group))
             if isinstance(found, KielError):
-                raise found
+                raise _lookup_error(found)
             members = [GroupMember(name, None, None, None, owned) for name, owned in found.items()]
         return {
             (topic, number): member
@@ -128,10 +128,17 @@ def _over_limit() -> KielError:
     return DeadlineError(_OVER_LIMIT % (GROUP_BYTES // 1024**2, LOOKUP_SECONDS))
 
 
+def _lookup_error(error: KielError) -> KielError:
+    """The usual message of a timeout names `api_timeout_ms`, which a lookup does not wait for."""
+    if isinstance(error, DeadlineError):
+        return DeadlineError("the lookup timed out: %s" % (error.cause or "no response"), error.cause)
+    return error
+
+
 def _search(fetched: Union[Span, KielError, None], offset: int, deadline: float) -> Union[_Search, KielError]:
     """Return the result for one partition of a Fetch response. A corrupt batch does not affect the others."""
     if isinstance(fetched, KielError):
-        return fetched
+        return _lookup_error(fetched)
     try:
         return _first_record(fetched, offset, deadline)
     except KielError as error:
