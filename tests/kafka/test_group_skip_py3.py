@@ -9,7 +9,7 @@ import pytest
 
 from tests.support import commands, process
 from tests.support.kafka import KafkaServers
-from tests.support.old_kafka import OldKafka
+from tests.support.old_kafka import three_old_brokers
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
@@ -67,16 +67,9 @@ def three_brokers(version, zookeeper):
             yield servers.bootstrap, lambda *words: servers.tool("org.apache.kafka.tools.AclCommand", list(words))
         return
     config = dict(OPEN_BY_DEFAULT, **{"authorizer.class.name": "kafka.security.auth.SimpleAclAuthorizer"})
-    config.update({"offsets.topic.replication.factor": 3, "default.replication.factor": 1})
-    servers = [OldKafka(version, zookeeper.address, dict(config, **{"broker.id": number})) for number in (1, 2, 3)]
-    chroot = servers[0].zookeeper
-    with contextlib.ExitStack() as running:
-        for each in servers:
-            each.zookeeper = chroot
-            running.enter_context(each)
-        create = "--zookeeper %s --create --topic orders --partitions 2 --replication-factor 3" % chroot
-        process.run(servers[0].java("kafka.admin.TopicCommand") + create.split())
-        acls = servers[0].java("kafka.admin.AclCommand") + ["--authorizer-properties", "zookeeper.connect=" + chroot]
+    with three_old_brokers(version, zookeeper.address, config, ["orders"]) as servers:
+        connect = "zookeeper.connect=" + servers[0].zookeeper
+        acls = servers[0].java("kafka.admin.AclCommand") + ["--authorizer-properties", connect]
         yield [each.bootstrap[0] for each in servers], lambda *words: process.run(acls + list(words))
 
 

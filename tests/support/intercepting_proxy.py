@@ -4,6 +4,7 @@ import asyncio
 import collections
 import struct
 
+from kiel.protocol.metadata import MetadataRequest
 from kiel.testing import apis
 from kiel.testing.framing import Call, response_frame
 
@@ -68,7 +69,8 @@ class InterceptingProxy:
 
     async def _respond(self, data, exchange):
         key, version, correlation_id, length = _HEADER.unpack_from(data)
-        if key not in self._watched:
+        is_version_probe = key == MetadataRequest.key and version == 1
+        if key not in self._watched or is_version_probe:
             return _framed(await exchange(data))
         request = self._watched[key].decode(data, version, _HEADER.size + length + 1)
         self.seen[request.api].append(request)

@@ -1,4 +1,5 @@
 """A real Kafka of before KRaft on this machine, with a ZooKeeper that is there: one broker, from Maven's jars."""
+import contextlib
 import os
 import time
 
@@ -82,3 +83,16 @@ class OldKafka(object):
         settings.update(SMALL)
         settings.update(self.config)
         return settings
+
+
+@contextlib.contextmanager
+def three_old_brokers(version, zookeeper, config, topics):
+    """Yield the OldKafkas of one cluster. Each of `topics` has PARTITIONS partitions with three replicas."""
+    config = dict(config, **{"offsets.topic.replication.factor": 3, "default.replication.factor": 1})
+    first, second, third = [OldKafka(version, zookeeper, dict(config, **{"broker.id": each})) for each in (1, 2, 3)]
+    second.zookeeper = third.zookeeper = first.zookeeper
+    with first, second, third:
+        for topic in topics:
+            create = "--create --topic %s --partitions %d --replication-factor 3" % (topic, PARTITIONS)
+            process.run(first.java("kafka.admin.TopicCommand") + ["--zookeeper", first.zookeeper] + create.split())
+        yield first, second, third

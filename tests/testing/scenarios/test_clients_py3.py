@@ -34,18 +34,23 @@ async def receive(client, count):
 @each_client
 @asynchronous
 async def test_clients_round_trip_records_look_up_timestamps_and_resume(cluster, topic, group, driver):
-    records = [(b"a" * 500, b"key", 1000, [("trace", b"1")]), (None, b"key", 3000, []), (b"c", None, 2000, [])]
+    base = 10**12
+    records = [
+        (b"a" * 500, b"key", base + 1000, [("trace", b"1")]),
+        (None, b"key", base + 3000, []),
+        (b"c", None, base + 2000, []),
+    ]
     async with driver(cluster, topic) as client:
         await client.start_producer()
         assert [await client.send(*record) for record in records] == [0, 1, 2]
         await client.subscribe(group)
         assert await receive(client, 3) == records
-        assert [await client.offset_at(timestamp) for timestamp in (1000, 1500, 3001)] == [0, 1, None]
+        assert [await client.offset_at(base + each) for each in (1000, 1500, 3001)] == [0, 1, None]
         await client.commit()
-    cluster.produce(topic, b"later", timestamp=4000, serializer=bytes)
+    cluster.produce(topic, b"later", timestamp=base + 4000, serializer=bytes)
     async with driver(cluster, topic) as client:
         await client.subscribe(group)
-        assert await receive(client, 1) == [(b"later", None, 4000, [])]
+        assert await receive(client, 1) == [(b"later", None, base + 4000, [])]
 
 
 @each_group_protocol
