@@ -8,7 +8,7 @@ import time
 import pytest
 
 import kiel
-from kiel.cli.commands import output
+from kiel.cli.commands import group_lag, output
 from kiel.clients.admin import lag_inspector
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import LONG_SESSION_MS, addresses_of
@@ -138,6 +138,33 @@ def test_groups_wait_for_a_failing_broker_concurrently(kiel_cluster, kiel_cli, m
     assert events == ["began"] * 3 + ["ended"] * 3
     assert status == 0 and [line.split()[-3:] for line in out.splitlines()[1:]] == [["1", "-", "-"]] * 3
     assert err.count("AGE is unknown for 1 partition(s): the lookup timed out") == 3
+
+
+@pytest.mark.parametrize("is_failing", [False, True])
+def test_only_timeouts_raise_the_number_of_concurrent_lookups(kiel_cluster, kiel_cli, monkeypatch, is_failing):
+    monkeypatch.setattr(group_lag, "CONCURRENT_GROUPS", 2)
+    running, counts = [], []
+    look_up = lag_inspector.LagInspector.first_timestamps
+
+    async def first_timestamps(admin, ranges):
+        running.append(ranges)
+        counts.append(len(running))
+        results = await look_up(admin, ranges)
+        running.pop()
+        return results
+
+    monkeypatch.setattr(lag_inspector.LagInspector, "first_timestamps", first_timestamps)
+    kiel_cluster.create_topic("t")
+    kiel_cluster.produce("t", 0)
+    for group in "abcdef":
+        assert kiel_cli(kiel_cluster, "groups", "reset", group, "--offsets", "t:0=0", "--yes")[0] == 0
+    if is_failing:
+        monkeypatch.setattr(lag_inspector, "LOOKUP_SECONDS", 0.5)
+        kiel_cluster.push_errors("fetch", ["NOT_LEADER_OR_FOLLOWER"] * 1000)
+    status, _, err = kiel_cli(kiel_cluster, "groups", "lag")
+    assert status == 0
+    assert max(counts) > 2 if is_failing else max(counts) == 2
+    assert err.count("AGE is unknown") == (6 if is_failing else 0)
 
 
 @async_test

@@ -17,7 +17,7 @@ from kiel.clients.admin import GroupLag, GroupListing, GroupMember
 from kiel.clients.admin.groups import NOT_FOUND, ZOOKEEPER, is_unknown_group
 from kiel.clients.admin.lag_inspector import LagInspector
 from kiel.clients.admin.per_resource_results import Results, checked, failures, is_error, successes
-from kiel.exc import AdminError, BrokerError, KielError
+from kiel.exc import AdminError, BrokerError, DeadlineError, KielError
 from kiel.type_aliases import TP
 from kiel.zookeeper.group_inspector import AccessDenied
 
@@ -27,7 +27,12 @@ CLEAR = "\x1b[H\x1b[2J"
 # {topic: {partition: lag}}
 Lag = Dict[str, Dict[int, GroupLag]]
 
+# {warning about unknown ages or owners: its cause}
+Omissions = Dict[str, KielError]
+
 COLUMNS = ("GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "AGE", "OWNER")
+
+CONCURRENT_GROUPS = 4
 
 
 class PartitionLag(NamedTuple):
@@ -61,10 +66,8 @@ async def _show(args: argparse.Namespace, admin: LagInspector) -> None:
             checked(results)
         if refresh == 0:
             warnings = await _warnings(args, admin, listed, results)
-        omissions: List[str] = []
-        # Concurrent lookups wait for a slow broker once, instead of once per group.
-        lookups = [_with_details(admin, name, lag, omissions) for name, lag in found.items()]
-        detailed = dict(zip(found, await asyncio.gather(*lookups)))
+        omissions: Omissions = {}
+        detailed = await _all_with_details(admin, found, omissions)
         if clears_screen:
             output.show(CLEAR + datetime.datetime.now().strftime("%H:%M:%S"))
         rows = [
@@ -104,10 +107,29 @@ async def _lags(args: argparse.Namespace, admin: Admin, groups: List[str]) -> Re
     return results
 
 
+async def _all_with_details(
+    admin: LagInspector, lags: Mapping[str, Lag], omissions: Omissions
+) -> Dict[str, Dict[str, Dict[int, PartitionLag]]]:
+    """Look up a few groups at a time, so that none spends its time limit behind the others' fetches."""
+    slots = asyncio.Semaphore(CONCURRENT_GROUPS)
+
+    async def look_up(group: str) -> Dict[str, Dict[int, PartitionLag]]:
+        omitted: Omissions = {}
+        async with slots:
+            detailed = await _with_details(admin, group, lags[group], omitted)
+        omissions.update(omitted)
+        if any(isinstance(error, DeadlineError) for error in omitted.values()):
+            # Each timeout adds a slot, so that the wait for a failing broker does not grow with every group.
+            slots.release()
+        return detailed
+
+    return dict(zip(lags, await asyncio.gather(*map(look_up, lags))))
+
+
 async def _with_details(
-    admin: LagInspector, group: str, lag: Lag, omissions: List[str]
+    admin: LagInspector, group: str, lag: Lag, omissions: Omissions
 ) -> Dict[str, Dict[int, PartitionLag]]:
-    """Add the ages and owners. Append a warning to `omissions` if some could not be determined."""
+    """Add the ages and owners. Add a warning to `omissions` if some could not be determined."""
     ages, owners = await asyncio.gather(_ages(admin, group, lag, omissions), _owners(admin, group, omissions))
 
     def detailed(tp: TP, each: GroupLag) -> PartitionLag:
@@ -121,7 +143,7 @@ async def _with_details(
     }
 
 
-async def _ages(admin: LagInspector, group: str, lag: Lag, omissions: List[str]) -> Dict[TP, int]:
+async def _ages(admin: LagInspector, group: str, lag: Lag, omissions: Omissions) -> Dict[TP, int]:
     """Return the age of each lagging partition's next record, in milliseconds."""
     ranges = {}
     for topic, parts in lag.items():
@@ -133,17 +155,17 @@ async def _ages(admin: LagInspector, group: str, lag: Lag, omissions: List[str])
     # A user who only monitors groups may not read topics.
     errors = [each for each in failures(timestamps).values() if not is_error(each, "TOPIC_AUTHORIZATION_FAILED")]
     if errors:
-        omissions.append("group %s: AGE is unknown for %d partition(s): %s" % (group, len(errors), errors[0]))
+        omissions["group %s: AGE is unknown for %d partition(s): %s" % (group, len(errors), errors[0])] = errors[0]
     now_ms = int(time.time() * 1000)
     # A producer's clock may be ahead.
     return {tp: max(0, now_ms - timestamp) for tp, timestamp in successes(timestamps).items()}
 
 
-async def _owners(admin: LagInspector, group: str, omissions: List[str]) -> Dict[TP, GroupMember]:
+async def _owners(admin: LagInspector, group: str, omissions: Omissions) -> Dict[TP, GroupMember]:
     try:
         return await admin.owners(group)
     except KielError as error:
-        omissions.append("group %s: OWNER is unknown: %s" % (group, error))
+        omissions["group %s: OWNER is unknown: %s" % (group, error)] = error
         return {}
 
 
