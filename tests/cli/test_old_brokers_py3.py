@@ -182,7 +182,7 @@ def test_lookups_create_no_topic(old, kiel_cli):
 def test_warning_about_offsets_in_zookeeper_leads_to_the_skipped_records(group, logbook):
     async def restart():
         await group.read("zookeeper", 4)
-        async with group.member() as consumer:
+        async with group.member(auto_offset_reset="latest") as consumer:
             assert await consumer.consume("orders") == []
             await until(logbook.lines)
             assert consumer.offsets["orders"][0] == 10
@@ -220,7 +220,8 @@ def test_offsets_topic_is_not_read_otherwise(group, is_listed):
 
 def test_stopped_workers_can_be_reset_without_zookeeper(old, group, kiel_cli):
     async def commit():
-        async with kiel.ManagedConsumer(old.bootstrap, group.name, partitions={"orders": [0]}) as worker:
+        options = dict(partitions={"orders": [0]}, auto_offset_reset="latest")
+        async with kiel.ManagedConsumer(old.bootstrap, group.name, **options) as worker:
             await worker.wait_until_ready()
 
     asyncio.run(commit())

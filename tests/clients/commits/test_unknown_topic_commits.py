@@ -107,7 +107,9 @@ def test_deleted_topic_does_not_delay_close(logbook):
         consumer = yield member_with_deleted_topic(cluster, auto_commit_interval_ms=60000)
         began = clock.now()
         yield consumer.close(acknowledge=True)
-        assert clock.now() - began < 4 and committed(cluster) == {0: 3, 1: 2}
+        assert clock.now() - began < 4
+        offsets = cluster.group("g").offsets
+        assert (offsets["t", 0][0], offsets["t", 1][0]) == (3, 2)
     logbook.allow("topic u does not exist")
     logbook.allow("commit failed before partitions were revoked")
 

@@ -105,6 +105,7 @@ def test_process_replays_a_committed_range(cluster, connect):
         async with await connect() as consumer:
             await drain(consumer)
         consumer = await connect(autocommit=False)
+        await consumer.subscribe(["parts"])
         await consumer.seek_to_beginning("parts")
         await process_range(consumer, handle, {0: 4}, concurrency=1)
 
