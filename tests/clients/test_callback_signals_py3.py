@@ -130,18 +130,21 @@ def test_stop_iteration_after_async_key_deserializer_fails_the_record(cluster):
     run(main())
 
 
-def test_pending_closed_error_of_another_client_does_not_end_process_normally(cluster, logbook):
+def test_pending_closed_error_of_another_client_does_not_end_process(cluster, logbook):
     async def main():
         callback = failing_once(kiel.ClosedError("another client"))
         consumer = await member_of(cluster, topics=["events"], post_rebalance_callback=callback)
         await until(lambda: any("rebalance callback" in line for line in logbook.lines()))
-        with pytest.raises(kiel.ClosedError, match="another client"):
-            await consumer.process(print, on_failure="raise")
+        handled = []
+        processing = asyncio.ensure_future(consumer.process(handled.append, on_failure="raise"))
+        cluster.produce("events", 1)
+        await until(lambda: handled)
+        assert not processing.done()
         await consumer.close()
+        await processing
 
     run(main())
     logbook.expect("rebalance callback")
-    logbook.expect("process() stopped with an error")
 
 
 def test_cancelled_error_from_on_change_does_not_stop_table(cluster, logbook):

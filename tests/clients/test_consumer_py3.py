@@ -359,7 +359,7 @@ def test_a_task_that_is_cancelled_as_its_batch_arrives(cluster, writer):
     run(main())
 
 
-def test_a_batch_that_another_task_acknowledged_does_not_come_again(cluster, writer):
+def test_batch_of_a_task_cancelled_before_it_read_goes_to_the_next_call(cluster, writer):
     """It has asked for more before the first task could hear that it is cancelled."""
 
     async def main():
@@ -375,8 +375,8 @@ def test_a_batch_that_another_task_acknowledged_does_not_come_again(cluster, wri
         asked.add_done_callback(arrived)
         got = await asyncio.gather(task, return_exceptions=True)
         assert isinstance(got[0], asyncio.CancelledError)
-        assert await following[0] == [2, 3]
-        assert consumer.acknowledged == {"events": {0: 1}}
+        assert await following[0] == [1, 2, 3]
+        assert not any(consumer.acknowledged.get("events", {}).values())
         await consumer.close()
 
     async def wait(asked):

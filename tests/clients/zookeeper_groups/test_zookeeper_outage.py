@@ -252,7 +252,9 @@ def test_commit_waiting_for_connection_is_not_sent_while_session_is_in_doubt(zoo
         values = []
         while len(values) < 5:
             values += yield consumer.consume("t", max_records=5 - len(values))
-        yield until(lambda: len(committed(cluster, group)) in (0, 1))
+        acknowledged = {0: 0, 1: 0}
+        acknowledged.update(consumer.acknowledged.get("t", {}))
+        yield until(lambda: committed(cluster, group) == acknowledged)
         before = committed(cluster, group)
         accepted = Future()
         cluster.brokers[0].on("connect", accepted)
