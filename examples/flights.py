@@ -35,6 +35,11 @@ from kiel.testing import EmbeddedCluster, EmbeddedZooKeeper
 
 MEMBERS = ("member 1", "member 2")
 
+NEW_TOPIC = "flights-" + uuid.uuid4().hex[:8]
+
+# A topic that is used again holds the flights of an earlier run or stage, which must not count.
+SKIP_EXISTING = {"auto_offset_reset": "latest"}
+
 # The number of flights in the GroupedConsumer stage, and its members' weights
 GROUPED_FLIGHTS = 60000
 WEIGHTS = {"member 1": 1, "member 2": 3}
@@ -148,7 +153,6 @@ class Flights(object):
                 "Sending {:,} flights through a topic with {} to {}:".format(self.total, size, self.GROUP_KIND)
             )
             yield self.first.consumer.connect()
-            # A group that has committed nothing begins at the end: what is in the topic already is none of our flights.
             yield self.first.consumer.wait_until_ready()
             self.progress.start()
             yield all_of(
@@ -265,11 +269,14 @@ def report(flights):
 
 def run_stages(brokers, zk_hosts, options):
     """Run the ManagedConsumer stage, and with `zk_hosts` the GroupedConsumer stage. Return the exit code."""
-    code = run(Flights(brokers, options.topic, options.flights, **session(options.session_timeout_ms)))
+    settings = session(options.session_timeout_ms)
+    if options.topic != NEW_TOPIC:
+        settings.update(SKIP_EXISTING)
+    code = run(Flights(brokers, options.topic, options.flights, **settings))
     if code or not zk_hosts:
         return code
     print()
-    settings = {"zk_hosts": zk_hosts}
+    settings = dict(SKIP_EXISTING, zk_hosts=zk_hosts)
     if options.session_timeout_ms:
         settings["zk_session_timeout_ms"] = options.session_timeout_ms
     return run(GroupedFlights(brokers, options.topic, min(options.flights, GROUPED_FLIGHTS), **settings))
@@ -317,7 +324,7 @@ def main():
     parser = argparse.ArgumentParser(description="Send flights through Kafka and check for lost or duplicate records.")
     parser.add_argument("--brokers", metavar="HOST:PORT,...", help="bootstrap brokers (default: an embedded cluster)")
     parser.add_argument("--zookeeper", metavar="HOST:PORT,...", help="ZooKeeper hosts for the GroupedConsumer stage")
-    parser.add_argument("--topic", default="flights-" + uuid.uuid4().hex[:8], help="topic (default: a new one)")
+    parser.add_argument("--topic", default=NEW_TOPIC, help="topic (default: a new one)")
     parser.add_argument("--partitions", type=int, default=8, help="partitions on the embedded cluster (default: 8)")
     parser.add_argument("--flights", type=int, default=flight_data.TOTAL, metavar="N", help="only the first N flights")
     parser.add_argument("--session-timeout-ms", type=int, metavar="MS", help="session timeout of the consumers")
