@@ -1,6 +1,6 @@
 .. begin machine
 
-Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 23, model 1).
+Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 26, model 2).
 
 .. end machine
 
@@ -17,48 +17,50 @@ ManagedConsumer (CPU µs/record)             5.0       8.1  0.62 (0.61–0.64)
 consume_until_closed() (CPU µs/record)      5.1       8.0  0.64 (0.62–0.65)
 ======================================  =======  ========  ================
 
-Measured on 2027-01-04 with kiel 0.19.0.
+Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
 
 .. end consume-loop
 
 .. begin live
 
-=======================================================  ====  ========  ====================  =====  ===================
-\                                                        kiel  aiokafka  confluent (blocking)  floor                ratio
-=======================================================  ====  ========  ====================  =====  ===================
-500 records/s (CPU µs/record)                             450       510                   100    210        4.4 (4.4–4.8)
-500 records/s (p50 ms)                                   0.68      0.75                  0.47   0.51        1.4 (1.3–1.5)
-500 records/s (p99 ms)                                    1.1       1.1                  0.79   0.87  1.3 (0.79–1.6), tie
-5,000 records/s (CPU µs/record)                           120       120                    51     80        2.5 (2.1–2.5)
-5,000 records/s (p50 ms)                                  1.8       1.7                  0.82    1.2        2.2 (1.6–2.3)
-5,000 records/s (p99 ms)                                  4.0       3.7                   2.6    3.3        1.6 (1.1–1.9)
-500 records/s, consume_until_closed() (CPU µs/record)     580       500                                   1.2 (1.041–1.2)
-500 records/s, consume_until_closed() (p50 ms)           0.92      0.68                                     1.3 (1.2–1.4)
-500 records/s, consume_until_closed() (p99 ms)            1.4       1.1                                      1.3 (1.1–51)
-5,000 records/s, consume_until_closed() (CPU µs/record)   140       120                                     1.1 (1.1–1.1)
-5,000 records/s, consume_until_closed() (p50 ms)          2.5       1.7                                     1.5 (1.3–1.5)
-5,000 records/s, consume_until_closed() (p99 ms)          4.9       4.0                                     1.2 (1.2–1.6)
-=======================================================  ====  ========  ====================  =====  ===================
+=======================================================  ====  ========  ====================  =====  ================
+\                                                        kiel  aiokafka  confluent (blocking)  floor             ratio
+=======================================================  ====  ========  ====================  =====  ================
+500 records/s (CPU µs/record)                             210       760                   160    390     1.3 (1.2–2.1)
+500 records/s (p50 ms)                                     14       1.6                  0.97    1.1       14 (8.3–25)
+500 records/s (p99 ms)                                     25       6.2                   4.0    9.2      6.2 (1.7–16)
+5,000 records/s (CPU µs/record)                            30       110                    43     63  0.69 (0.59–0.94)
+5,000 records/s (p50 ms)                                   16       2.0                   1.2    2.7       13 (8.9–21)
+5,000 records/s (p99 ms)                                   30        11                   9.7     13     3.1 (2.8–7.8)
+500 records/s, consume_until_closed() (CPU µs/record)     230       790                               0.29 (0.27–0.41)
+500 records/s, consume_until_closed() (p50 ms)             14       1.5                                   9.2 (6.9–15)
+5,000 records/s, consume_until_closed() (CPU µs/record)    31       110                               0.28 (0.28–0.33)
+5,000 records/s, consume_until_closed() (p50 ms)           16       2.0                                  8.1 (7.4–8.6)
+5,000 records/s, consume_until_closed() (p99 ms)           30        10                                  2.9 (2.8–3.8)
+=======================================================  ====  ========  ====================  =====  ================
 
-Measured on 2027-01-04 with kiel 0.19.0.
+Measured on 2027-01-05 with kiel 0.20.0. Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end live
 
 .. begin cluster
 
-==============================================  =====  ========  ====================  ===============
-\                                                kiel  aiokafka  confluent (blocking)            ratio
-==============================================  =====  ========  ====================  ===============
-Three brokers, 10 records/s (CPU µs/record)     1,800       850                   200     9.0 (8.8–10)
-Three brokers, 10 records/s (p50 ms)              1.7       1.7                   1.3    1.2 (1.2–1.4)
-Three brokers, 200 records/s (CPU µs/record)      660       620                   120    5.3 (5.2–5.6)
-Three brokers, 200 records/s (p50 ms)             1.4       1.4                   1.1    1.3 (1.2–1.3)
-Three brokers, 2,000 records/s (CPU µs/record)    210       200                    63    3.3 (2.6–4.0)
-Three brokers, 2,000 records/s (p50 ms)           9.3       7.4                   5.4  1.7 (1.041–2.6)
-Three brokers, 2,000 records/s (p99 ms)            32        19                    23    1.7 (1.1–2.4)
-==============================================  =====  ========  ====================  ===============
+==============================================  =====  ========  ====================  ====================  =================
+\                                                kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)              ratio
+==============================================  =====  ========  ====================  ====================  =================
+Three brokers, 10 records/s (CPU µs/record)     2,300     1,800                10,000                   490      4.8 (4.8–5.5)
+Three brokers, 10 records/s (p50 ms)              4.4       4.5                    22                   4.2  1.043 (1.043–1.2)
+Three brokers, 200 records/s (CPU µs/record)    1,300     1,200                   710                   330      4.1 (3.9–4.1)
+Three brokers, 200 records/s (p50 ms)             3.7       5.2                    22                   3.5  1.044 (1.042–5.8)
+Three brokers, 500 records/s (CPU µs/record)      350       630                   240                   180      2.0 (1.5–2.8)
+Three brokers, 500 records/s (p50 ms)              23        19                    25                   8.1      2.9 (1.2–4.3)
+Three brokers, 500 records/s (p99 ms)              56        49                   140                   100      1.1 (1.1–1.1)
+Three brokers, 2,000 records/s (CPU µs/record)    120       170                    73                    61      1.9 (1.4–2.3)
+Three brokers, 2,000 records/s (p50 ms)            29        18                    28                    18      1.6 (1.6–6.4)
+Three brokers, 2,000 records/s (p99 ms)            64        82                    63                    40      1.6 (1.6–3.1)
+==============================================  =====  ========  ====================  ====================  =================
 
-Measured on 2027-01-04 with kiel 0.19.0.
+Measured on 2027-01-05 with kiel 0.20.0. Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end cluster
 
@@ -146,7 +148,7 @@ Idle group member (CPU ms/s) [1]   1.6                    1.8                 0.
 
 Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
-[1] Measured on 2027-01-04 with kiel 0.19.0.
+[1] Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
 
 .. end resources
 
@@ -235,7 +237,7 @@ Slow broker, longest wait (s)                              12       5.9         
 Slow broker, median wait (s)                              4.8       4.5               18                      1.1 (1.1–1.1)
 ==============================================  =============  ========  ===============  ===============  ================
 
-Measured on 2027-01-04 with kiel 0.19.0.
+Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
 
 .. end broker_faults
 
@@ -250,7 +252,7 @@ Awaited produce, 500 requests/s (s)     1.1       1.4              1.1     0.99 
 Produce and flush, 500 requests/s (s)  0.53       1.4              1.2      0.45 (0.34–0.59)
 =====================================  ====  ========  ===============  ====================
 
-Measured on 2027-01-04 with kiel 0.19.0.
+Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
 
 .. end outage_recovery
 
@@ -285,7 +287,7 @@ Catch-up, 100 orders/s (s)                             0.25      0.28         0.
 Catch-up on Python 2.7, 50 orders/s (s)    0.52 (0.46–0.54)
 =========================================  ================  ========  =======================
 
-Measured on 2027-01-04 with kiel 0.19.0.
+Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
 
 .. end shop
 
@@ -298,24 +300,27 @@ Measured on 2027-01-04 with kiel 0.19.0.
 - Bulk consuming (records/s): kiel 7,600,000; aiokafka 810,000; confluent (asyncio) 1,600,000; confluent (blocking) 1,900,000; kafka-python 190,000
 - Bulk producing (records/s): kiel 2,400,000; aiokafka 150,000; confluent (blocking) 1,300,000; kafka-python 53,000
 - Backlog with keys and headers, CPU time (µs/record): kiel 3.2; aiokafka 5.8
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record) [1]: kiel 120; aiokafka 170
+- ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record) [1]: kiel 31; aiokafka 110
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 170; aiokafka 230; confluent (asyncio) 370
 
 **kiel ties**
 
 - Backlog with keys and headers, CPU time (µs/record): kiel 3.2; confluent (asyncio) 3.3; confluent (blocking) 3.6
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 210; aiokafka 200
+- Live traffic on three brokers at 200 records/s, CPU time (µs/record) [1]: kiel 1,300; aiokafka 1,200
 - The shop's highest arrival rate (orders/s): kiel 990; aiokafka 990
 
 **kiel is slower**
 
-- Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 1,800; aiokafka 850; confluent (blocking) 200
-- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 660; aiokafka 620; confluent (blocking) 120
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 210; confluent (blocking) 63
-- Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 9.3; aiokafka 7.4; confluent (blocking) 5.4
-- ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 140; aiokafka 120
-- ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 2.5; aiokafka 1.7
+- Live traffic on three brokers at 10 records/s, CPU time (µs/record) [1]: kiel 2,300; aiokafka 1,800; confluent (blocking) 490
+- Live traffic on three brokers at 200 records/s, CPU time (µs/record) [1]: kiel 1,300; confluent (blocking) 330
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record) [1]: kiel 120; confluent (blocking) 61
+- Live traffic on three brokers at 2,000 records/s, median latency (ms) [1]: kiel 29; aiokafka 18; confluent (blocking) 18
+- ``consume_until_closed()`` at 5,000 records/s, median latency (ms) [1]: kiel 16; aiokafka 2.0
 - ``process()``, CPU time (µs/record): kiel 15; aiokafka 11; confluent (asyncio) 9.4; confluent (blocking) 3.9
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 170; confluent (thread) 130; confluent (blocking) 79
 - The shop at 30 orders/s, CPU time (ms/order): kiel 4.1; aiokafka 3.6
+
+[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end summary
