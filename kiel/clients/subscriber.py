@@ -13,7 +13,7 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Set  # noqa: F401
 
     from kiel.background_tasks import BackgroundTasks  # noqa: F401
-    from kiel.coordination.member_interface import Member  # noqa: F401
+    from kiel.coordination.members.member_interface import Member  # noqa: F401
     from kiel.coordination.subscription import Subscription  # noqa: F401
 
 log = escaping.logger(__name__)

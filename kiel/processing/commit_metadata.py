@@ -14,7 +14,7 @@ varints, deflated and base64-encoded:
   limits the wait if the next owner's clock is behind
 
 The prefix identifies the format version. Unknown metadata is ignored, so its records are redelivered. Bytes after the
-deflated data are ignored too; ``coordination/group_start.py`` stores its tag there.
+deflated data are ignored too; ``coordination/starts/group_start.py`` stores its tag there.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ import math
 import zlib
 from typing import Dict, Iterator, List, Mapping, NamedTuple, Tuple
 
-from kiel.coordination.stranded_retry_warning import MARK
+from kiel.coordination.offsets.stranded_retry_warning import MARK
 from kiel.exc import ProtocolError
 from kiel.protocol.primitives import uvarint
 from kiel.protocol.records import varints

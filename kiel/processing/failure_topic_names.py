@@ -6,7 +6,7 @@ import re
 from typing import Collection, Dict, Iterable, Optional, Tuple
 
 from kiel import escaping, settings
-from kiel.coordination.stranded_retry_warning import DELAY
+from kiel.coordination.offsets.stranded_retry_warning import DELAY
 from kiel.exc import ConfigurationError
 
 log = escaping.logger(__name__)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Callable, Collection, Dict, Iterable, List, Ma
 from tornado.ioloop import IOLoop
 
 from kiel import clock, escaping, futures
-from kiel.coordination import stranded_retry_warning
+from kiel.coordination.offsets import stranded_retry_warning
 from kiel.exc import KielError
 from kiel.processing import commit_metadata
 from kiel.processing.context import GroupProcessingContext

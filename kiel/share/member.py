@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Callable, FrozenSet
 
-from kiel.coordination.broker_member import subscribed_topics
-from kiel.coordination.heartbeat_member import HeartbeatMember
+from kiel.coordination.members.broker_member import subscribed_topics
+from kiel.coordination.members.heartbeat_member import HeartbeatMember
 from kiel.exc import ConfigurationError, UnknownTopicError, UnsupportedVersionError
 from kiel.groups.base_state_machine import Settings
 from kiel.protocol.share_acknowledge import ShareAcknowledgeRequest

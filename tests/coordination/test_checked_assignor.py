@@ -5,7 +5,7 @@ import pytest
 from tornado import gen
 
 from kiel import RangeProtocol
-from kiel.coordination.checked_assignor import CheckedAssignor
+from kiel.coordination.members.checked_assignor import CheckedAssignor
 from kiel.exc import AllocationError, ProtocolError
 from kiel.groups import Subscription
 from kiel.protocol.chunked_decoder import finish

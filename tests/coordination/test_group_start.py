@@ -6,8 +6,8 @@ import zlib
 import pytest
 import six
 
-from kiel.coordination import group_start
-from kiel.coordination.group_start import GroupStart
+from kiel.coordination.starts import group_start
+from kiel.coordination.starts.group_start import GroupStart
 
 START = GroupStart(1700000000000, 12, False)
 PROCESS_METADATA = "kiel1:" + base64.b64encode(zlib.compress(b"\x05\x01\x00\x00")).decode("ascii")

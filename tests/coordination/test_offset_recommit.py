@@ -2,7 +2,7 @@
 
 import collections
 
-from kiel.coordination.offset_recommit import AT_A_TIME, STEPS, RecommitSchedule
+from kiel.coordination.offsets.offset_recommit import AT_A_TIME, STEPS, RecommitSchedule
 
 A = ("t", 0)
 B = ("t", 1)

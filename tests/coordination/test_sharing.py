@@ -1,8 +1,8 @@
 """What the leader makes of a protocol's shares: the bytes of each member's, or an error that names what is wrong."""
 import pytest
 
-from kiel.coordination import group_leader
-from kiel.coordination.checked_assignor import CheckedAssignor
+from kiel.coordination.members import group_leader
+from kiel.coordination.members.checked_assignor import CheckedAssignor
 from kiel.exc import AllocationError
 from kiel.groups import RangeProtocol, StickyProtocol
 from kiel.groups.protocol import GroupMembershipProtocol, Subscription

@@ -12,7 +12,7 @@ import pytest
 import six
 from tornado import gen, ioloop
 
-from kiel.coordination.watchdog import Watchdog
+from kiel.coordination.members.watchdog import Watchdog
 from tests.support.clients import member_of
 from tests.support.group_scripts import scripted_group
 from tests.support.loop import on_loop
@@ -140,7 +140,7 @@ def test_its_thread_ends_with_a_loop_that_is_closed():
 SCRIPT = """
 import logging, os, signal, sys, time
 from tornado import gen, ioloop
-from kiel.coordination.watchdog import Watchdog
+from kiel.coordination.members.watchdog import Watchdog
 
 logging.basicConfig(stream=sys.stdout, level=logging.INFO, format="%(process)d %(levelname)s %(message)s")
 

@@ -6,7 +6,8 @@ import pytest
 
 import kiel
 from kiel import clock
-from kiel.coordination import commit_tags, group_start
+from kiel.coordination.offsets import commit_tags
+from kiel.coordination.starts import group_start
 from tests.support.asyncio_loop import async_test
 from tests.support.consuming import gathered
 from tests.support.embedded import embedded_cluster

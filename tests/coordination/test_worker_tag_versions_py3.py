@@ -5,7 +5,8 @@ import sys
 
 import pytest
 
-from kiel.coordination import commit_tags, group_start
+from kiel.coordination.offsets import commit_tags
+from kiel.coordination.starts import group_start
 from tests.support import cache, earlier_version, process
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]
@@ -14,7 +15,7 @@ pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 WORKER = """
 import asyncio, json, sys
 import kiel
-from kiel.coordination import group_start
+from kiel.coordination.starts import group_start
 
 async def main(brokers, uses_process, values, stuck):
     handled = []

@@ -8,7 +8,7 @@ import pytest
 from kazoo.client import KazooClient
 
 import kiel
-from kiel.coordination import commit_tags
+from kiel.coordination.offsets import commit_tags
 from tests.support import cache, commands, earlier_version, process
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import grouped_member_of
@@ -25,7 +25,8 @@ pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(300)]
 WORKER = """
 import asyncio, json, sys
 import kiel
-from kiel.coordination import commit_tags, group_start
+from kiel.coordination.offsets import commit_tags
+from kiel.coordination.starts import group_start
 
 async def main(brokers, topic, options, uses_process, values, stuck):
     handled = []

@@ -7,7 +7,7 @@ import uuid
 import pytest
 
 import kiel
-from kiel.coordination import group_start
+from kiel.coordination.starts import group_start
 from tests.support import admin as wire
 from tests.support import earlier_version
 from tests.support.foreign import JavaMember

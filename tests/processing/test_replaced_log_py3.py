@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kiel.consuming import fingerprints
-from kiel.coordination import commit_tags
+from kiel.coordination.offsets import commit_tags
 from kiel.processing import commit_metadata
 from kiel.protocol import records
 from tests.support.asyncio_loop import async_test

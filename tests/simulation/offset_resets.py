@@ -4,7 +4,7 @@ import collections
 import contextlib
 import math
 
-from kiel.coordination.skip_channel import GROUP_SUFFIX
+from kiel.coordination.skips.skip_channel import GROUP_SUFFIX
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.testing.state.errors import codes
 from tests.simulation import consumer_events as events

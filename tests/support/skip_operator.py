@@ -3,7 +3,7 @@
 from tornado import gen
 
 from kiel import clock
-from kiel.coordination.skip_channel import SkipChannel
+from kiel.coordination.skips.skip_channel import SkipChannel
 
 # A member responds well within this time, or not at all.
 PATIENCE_SECONDS = 9

@@ -1,6 +1,6 @@
 """``kiel groups skip``: skip one record that a consumer group keeps retrying.
 
-``kiel/coordination/skip_requests.py`` explains the exchange with a running member.
+``kiel/coordination/skips/skip_requests.py`` explains the exchange with a running member.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, OffsetRange
 from kiel.clients.admin import OffsetAndMetadata
 from kiel.clients.admin.groups import SHARE
 from kiel.clients.admin.per_resource_results import checked
-from kiel.coordination import skip_requests
-from kiel.coordination.skip_channel import CONFIRMED, ENDED, GROUP_SUFFIX, READY, REQUESTED, SKIPPED
+from kiel.coordination.skips import skip_requests
+from kiel.coordination.skips.skip_channel import CONFIRMED, ENDED, GROUP_SUFFIX, READY, REQUESTED, SKIPPED
 from kiel.exc import AdminError, AuthorizationError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.protocol.delete_groups import DeleteGroupsRequest
 from kiel.type_aliases import TP

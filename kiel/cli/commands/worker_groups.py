@@ -6,7 +6,7 @@ import argparse
 
 from kiel import Admin
 from kiel.clients.admin.groups import COMMIT_METADATA_PREFIXES
-from kiel.coordination import commit_tags
+from kiel.coordination.offsets import commit_tags
 from kiel.exc import AdminError, BrokerError, UnsupportedVersionError, UsageError
 
 # ``kiel consume`` starts its member's name with this, so that a later run recognizes its commits.

@@ -10,7 +10,7 @@ from kiel.clients.admin.groups import OffsetAndMetadata, with_metadata
 from kiel.clients.admin.offset_znodes import MalformedZnode, OffsetZnodes
 from kiel.clients.admin.per_resource_results import Results, checked, first_error, successes
 from kiel.coordination.partition_lists import chunks
-from kiel.coordination.zookeeper_offsets import can_store_offsets_in_zookeeper
+from kiel.coordination.starts.zookeeper_offsets import can_store_offsets_in_zookeeper
 from kiel.exc import AdminError, AuthorizationError, ConfigurationError, UnknownTopicError, UsageError
 from kiel.type_aliases import TP
 from kiel.zookeeper.group_inspector import AccessDenied

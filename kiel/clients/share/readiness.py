@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Collection, Optional
 
 from kiel.clients import internal_api
 from kiel.clients.readiness import Readiness, Scope
-from kiel.coordination.assigned_topics import AssignedTopics
+from kiel.coordination.members.assigned_topics import AssignedTopics
 from kiel.protocol.share_group_describe import ShareGroupDescribeRequest
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.member import ShareContext

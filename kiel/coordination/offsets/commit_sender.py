@@ -42,7 +42,7 @@ from kiel import clock, futures
 from kiel.coordination.offsets import LANE, log
 from kiel.coordination.offsets.commit_outage import CommitOutage
 from kiel.coordination.offsets.offset_requests import oversized
-from kiel.coordination.shared_backoff import SharedBackoff
+from kiel.coordination.offsets.shared_backoff import SharedBackoff
 from kiel.exc import BrokerError, CommitFailedError, DeadlineError, KielError, text_of
 from kiel.stored_errors import reset_traceback
 

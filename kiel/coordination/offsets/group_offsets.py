@@ -1,7 +1,6 @@
 """Connects the components that commit and fetch a member's offsets."""
 
 from kiel.coordination.group_overrides import CommitOverride
-from kiel.coordination.offset_recommit import OffsetRecommitter
 from kiel.coordination.offsets.automatic_commits import AutomaticCommits
 from kiel.coordination.offsets.commit_sender import CommitSender
 from kiel.coordination.offsets.commits import Commits
@@ -9,6 +8,7 @@ from kiel.coordination.offsets.explicit_commits import ExplicitCommits
 from kiel.coordination.offsets.final_commit import FinalCommit
 from kiel.coordination.offsets.offset_fetcher import OffsetFetcher
 from kiel.coordination.offsets.offset_metadata import OffsetMetadata
+from kiel.coordination.offsets.offset_recommit import OffsetRecommitter
 from kiel.coordination.offsets.offset_requests import OffsetRequests
 
 if False:  # Python 2.7 has no typing module.

@@ -4,7 +4,7 @@ from tornado import gen
 
 from kiel import clock, futures
 from kiel.coordination.offsets.retry_policy import backoff_or_raise
-from kiel.coordination.shared_backoff import SharedBackoff
+from kiel.coordination.offsets.shared_backoff import SharedBackoff
 from kiel.exc import KielError
 
 if False:  # Python 2.7 has no typing module.

@@ -4,7 +4,7 @@ import six
 
 from kiel.consuming import fingerprints
 from kiel.consuming.leader_epochs import UNKNOWN
-from kiel.coordination import commit_tags
+from kiel.coordination.offsets import commit_tags
 from kiel.coordination.offsets.commits import Committed
 from kiel.protocol import errors
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import kiel
-from kiel.coordination.broker_member import LANE
+from kiel.coordination.members.broker_member import LANE
 from tests.clients.test_consumer_py3 import run
 from tests.support.clients import member_of
 from tests.support.delayed_requests import Delay

@@ -6,7 +6,7 @@ import re
 import pytest
 
 import kiel
-from kiel.coordination.allocator_assignor import AllocatorAssignor
+from kiel.coordination.members.allocator_assignor import AllocatorAssignor
 from tests.support.clients import member_of
 from tests.support.embedded import embedded_cluster
 from tests.support.loop import on_loop

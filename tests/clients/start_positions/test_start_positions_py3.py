@@ -8,7 +8,7 @@ import time
 import pytest
 
 import kiel
-from kiel.coordination import group_start, latest_policy
+from kiel.coordination.starts import group_start, latest_policy
 from kiel.processing import commit_metadata
 from tests.support.processing_helpers import CONSUMER_DEFAULTS
 from tests.support.waiting import until

@@ -6,7 +6,7 @@ import pytest
 from tornado import gen
 
 from kiel import GroupedConsumer, ManagedConsumer
-from kiel.coordination.zookeeper_offsets import MAX_ATTEMPTS
+from kiel.coordination.starts.zookeeper_offsets import MAX_ATTEMPTS
 from kiel.protocol.offset_fetch import OffsetFetchResponse, OffsetFetchResponsePartition, OffsetFetchResponseTopic
 from tests.support.clients import connected
 from tests.support.error_codes import code_of

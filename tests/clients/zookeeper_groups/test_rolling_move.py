@@ -4,7 +4,7 @@ import pytest
 from tornado import gen
 
 from kiel import GroupedConsumer, ManagedConsumer
-from kiel.coordination import kafka_members, zookeeper_member
+from kiel.coordination.zookeeper_groups import kafka_members, zookeeper_member
 from kiel.exc import CommitFailedError
 from kiel.testing import EmbeddedCluster, EmbeddedZooKeeper
 from tests.support.clients import LONG_SESSION_MS, connected

@@ -4,7 +4,7 @@ import pytest
 
 import kiel
 import kiel.web
-from kiel.coordination import kafka_members
+from kiel.coordination.zookeeper_groups import kafka_members
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import LONG_SESSION_MS
 from tests.support.waiting import until

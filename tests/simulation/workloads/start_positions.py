@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 
 import kiel
-from kiel.coordination import group_start
+from kiel.coordination.starts import group_start
 from tests.simulation import situations
 from tests.simulation.checks.start_positions import (
     ADDED,

@@ -5,7 +5,7 @@ import contextlib
 import re
 
 import kiel
-from kiel.coordination import broker_member
+from kiel.coordination.members import broker_member
 from kiel.web import health
 from tests.simulation import situations
 from tests.simulation.checks.exemptions import faults_during

@@ -1,6 +1,6 @@
 """A consumer's part in a transaction: its offsets commit with the transaction, or its records are redelivered."""
 
-from kiel.coordination.loop_input import LoopInput
+from kiel.coordination.transactions.loop_input import LoopInput
 from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UnknownTopicError, UsageError
 from kiel.groups import verdict
 from kiel.producing.transaction_requests import GroupMetadata

@@ -7,7 +7,7 @@ In the metadata of ``process()``, tags follow the deflated data inside the base6
 
 import base64
 
-from kiel.coordination.stranded_retry_warning import MARK
+from kiel.coordination.offsets.stranded_retry_warning import MARK
 
 if False:  # Python 2.7 has no typing module.
     from typing import Optional  # noqa: F401

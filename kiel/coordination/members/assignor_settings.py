@@ -1,7 +1,7 @@
 """Chooses the assignors that a ManagedConsumer offers, from its settings."""
 
 from kiel import escaping, settings
-from kiel.coordination.checked_assignor import CheckedAssignor
+from kiel.coordination.members.checked_assignor import CheckedAssignor
 from kiel.exc import ConfigurationError
 from kiel.groups import CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
 
@@ -49,7 +49,7 @@ def adapt_allocator(allocator_fn, member_name, membership_protocol, group_protoc
     # type: (Any, Callable[[], str], Any, str, Optional[str]) -> GroupMembershipProtocol
     """Return the assignor that runs `allocator_fn`, or raise ConfigurationError if another setting conflicts."""
     # This imports kazoo, which other ManagedConsumers do not need.
-    from kiel.coordination.allocator_assignor import AllocatorAssignor
+    from kiel.coordination.members.allocator_assignor import AllocatorAssignor
 
     if membership_protocol is not DEFAULTS:
         raise ConfigurationError("allocator_fn and membership_protocol both choose the assignor; pass only one of them")

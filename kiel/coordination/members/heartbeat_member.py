@@ -6,7 +6,7 @@ import uuid
 from tornado import gen
 
 from kiel import escaping
-from kiel.coordination.broker_member import BrokerMember
+from kiel.coordination.members.broker_member import BrokerMember
 from kiel.exc import AuthorizationError
 from kiel.groups import actions, events
 from kiel.groups.consumer.membership import HeartbeatMembership
@@ -15,7 +15,7 @@ from kiel.protocol import errors
 if False:  # Python 2.7 has no typing module.
     from typing import Any  # noqa: F401
 
-    from kiel.coordination.context_interface import MemberContext  # noqa: F401
+    from kiel.coordination.members.context_interface import MemberContext  # noqa: F401
     from kiel.groups.base_state_machine import Settings  # noqa: F401
     from kiel.protocol.schema import Request, Response  # noqa: F401
 

@@ -11,11 +11,11 @@ import collections
 from tornado import gen
 
 from kiel import clock, escaping, futures
-from kiel.coordination import kafka_members
+from kiel.coordination.members.unfenced_member import UnfencedMember
 from kiel.coordination.offsets import NO_GENERATION, CommitGeneration
-from kiel.coordination.poll_timer import WARNING_SECONDS, PollTimer
-from kiel.coordination.unfenced_member import UnfencedMember
-from kiel.coordination.unread_partitions import NOT_POLLED, UnreadPartitions
+from kiel.coordination.zookeeper_groups import kafka_members
+from kiel.coordination.zookeeper_groups.poll_timer import WARNING_SECONDS, PollTimer
+from kiel.coordination.zookeeper_groups.unread_partitions import NOT_POLLED, UnreadPartitions
 from kiel.groups import verdict
 from kiel.zookeeper import membership
 from kiel.zookeeper.session import DOUBT_SECONDS

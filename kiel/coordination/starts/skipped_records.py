@@ -18,7 +18,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.type_aliases import TP  # noqa: F401
 
 # Applications configure logging for these warnings under this name.
-log = escaping.logger("kiel.coordination.start_positions")
+log = escaping.logger("kiel.coordination.starts.start_positions")
 
 # Why the group may need the skipped records `since` a timestamp, or since EARLIEST
 Doubt = collections.namedtuple("Doubt", ("reason", "since"))

@@ -8,7 +8,7 @@ from kiel.zookeeper import shares
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Dict, Iterator, Optional  # noqa: F401
 
-    from kiel.coordination.group_leader import Members, Partitions  # noqa: F401
+    from kiel.coordination.members.group_leader import Members, Partitions  # noqa: F401
 
 
 class AllocatorAssignor(JavaProtocol):

@@ -15,8 +15,8 @@ from kiel.protocol.chunked_decoder import finish
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Dict, Iterable, Iterator, List, Optional, Set  # noqa: F401
 
-    from kiel.coordination.checked_assignor import CheckedAssignor  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.members.checked_assignor import CheckedAssignor  # noqa: F401
     from kiel.protocol.describe_groups import DescribedGroup, DescribedGroupMember  # noqa: F401
     from kiel.protocol.join_group import JoinGroupResponseMember  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401

@@ -6,7 +6,7 @@ from tornado import gen
 
 from kiel import clock, futures
 from kiel.consuming.standalone_assignment import LOOKUP_SECONDS
-from kiel.coordination.subscribed_assignment import SubscribedAssignment
+from kiel.coordination.standalone.subscribed_assignment import SubscribedAssignment
 from kiel.exc import UnknownTopicError
 from kiel.stored_errors import reset_traceback
 

@@ -8,7 +8,7 @@ builds of kiel 0.10 ignore it in both places.
 import collections
 import re
 
-from kiel.coordination import commit_tags
+from kiel.coordination.offsets import commit_tags
 
 if False:  # Python 2.7 has no typing module.
     from typing import Optional  # noqa: F401

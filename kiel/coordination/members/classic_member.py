@@ -6,9 +6,9 @@ from tornado import gen
 
 from kiel import clock, escaping
 from kiel.coordination import offsets
-from kiel.coordination.broker_member import LANE, BrokerMember, machine_settings, rebalance_timeout_ms
-from kiel.coordination.checked_assignor import CheckedAssignor
-from kiel.coordination.group_leader import GroupLeader
+from kiel.coordination.members.broker_member import LANE, BrokerMember, machine_settings, rebalance_timeout_ms
+from kiel.coordination.members.checked_assignor import CheckedAssignor
+from kiel.coordination.members.group_leader import GroupLeader
 from kiel.exc import AllocationError, BrokerConnectionError, KielError, ProtocolError
 from kiel.groups import actions, events, verdict
 from kiel.groups.classic.membership import Membership

@@ -11,8 +11,8 @@ from tornado import gen, locks
 from kiel import escaping
 from kiel.cluster import kraft_migration, offset_fetch_guard
 from kiel.consuming.new_partition_offsets import ask_leaders, offsets_at
-from kiel.coordination.latest_policy import PARTITIONS_PER_REQUEST
 from kiel.coordination.partition_lists import chunks, describe
+from kiel.coordination.starts.latest_policy import PARTITIONS_PER_REQUEST
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic
 from kiel.protocol import errors

@@ -13,7 +13,7 @@ from six.moves import shlex_quote
 from tornado import gen
 
 from kiel import clock, escaping
-from kiel.coordination.skip_channel import CONFIRMED, READY, REQUESTED, SKIPPED, SkipChannel
+from kiel.coordination.skips.skip_channel import CONFIRMED, READY, REQUESTED, SKIPPED, SkipChannel
 from kiel.exc import AuthorizationError, KielError
 
 if False:  # Python 2.7 has no typing module.

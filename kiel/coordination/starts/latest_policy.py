@@ -19,10 +19,10 @@ from tornado import gen
 
 from kiel import clock, futures
 from kiel.consuming.new_partition_offsets import CLOCK_SKEW_MS
-from kiel.coordination import group_start
-from kiel.coordination.group_start import GroupStart
 from kiel.coordination.partition_lists import chunks
-from kiel.coordination.skipped_records import NO_COMMIT, NO_OFFSET, OLD_TIMESTAMPS, UNTAGGED_COMMITS, Doubt
+from kiel.coordination.starts import group_start
+from kiel.coordination.starts.group_start import GroupStart
+from kiel.coordination.starts.skipped_records import NO_COMMIT, NO_OFFSET, OLD_TIMESTAMPS, UNTAGGED_COMMITS, Doubt
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST, LATEST

@@ -11,8 +11,8 @@ import itertools
 from tornado import gen
 
 from kiel import clock, escaping, futures
-from kiel.coordination.offset_restorer import OffsetRestorer
 from kiel.coordination.offsets import NO_GENERATION
+from kiel.coordination.offsets.offset_restorer import OffsetRestorer
 from kiel.coordination.partition_lists import chunks
 from kiel.groups import verdict
 from kiel.log_once import LogOnce

@@ -16,12 +16,13 @@ from tornado import gen
 from kiel import escaping, futures
 from kiel.consuming import new_partition_offsets, retriable_errors
 from kiel.consuming.offsets import RESETS
-from kiel.coordination import commit_tags, group_start, old_partitions, skipped_records
-from kiel.coordination.earliest_policy import EarliestPolicy
-from kiel.coordination.latest_policy import PARTITIONS_PER_REQUEST, LatestPolicy
+from kiel.coordination.offsets import commit_tags
 from kiel.coordination.offsets.commits import Committed, is_passing
 from kiel.coordination.partition_lists import chunks, describe, sort
-from kiel.coordination.zookeeper_offsets import ZookeeperOffsets
+from kiel.coordination.starts import group_start, old_partitions, skipped_records
+from kiel.coordination.starts.earliest_policy import EarliestPolicy
+from kiel.coordination.starts.latest_policy import PARTITIONS_PER_REQUEST, LatestPolicy
+from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets
 from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST, LATEST
@@ -33,8 +34,8 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.latest_policy import Fetched, Lookup, TopicCommits  # noqa: F401
-    from kiel.coordination.skipped_records import Doubt  # noqa: F401
+    from kiel.coordination.starts.latest_policy import Fetched, Lookup, TopicCommits  # noqa: F401
+    from kiel.coordination.starts.skipped_records import Doubt  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
     Tenures = Dict[TP, int]

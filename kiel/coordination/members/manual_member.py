@@ -3,11 +3,10 @@
 from tornado import gen
 
 from kiel import escaping, futures
-from kiel.coordination import commit_tags
-from kiel.coordination.offsets import NO_GENERATION, CommitGeneration
+from kiel.coordination.members.unfenced_member import UnfencedMember
+from kiel.coordination.offsets import NO_GENERATION, CommitGeneration, commit_tags
 from kiel.coordination.partition_lists import describe
 from kiel.coordination.subscription import MISSING_SECONDS
-from kiel.coordination.unfenced_member import UnfencedMember
 from kiel.exc import BrokerError, UnknownTopicError
 from kiel.groups import verdict
 

@@ -13,7 +13,7 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, Deque, Dict, FrozenSet, List, Set  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.zookeeper_member import ZookeeperMember  # noqa: F401
+    from kiel.coordination.zookeeper_groups.zookeeper_member import ZookeeperMember  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
     from kiel.zookeeper.allocator import PartitionAllocator  # noqa: F401
 

@@ -16,7 +16,7 @@ from kiel.protocol import errors
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Optional, Set, Type, Union  # noqa: F401
 
-    from kiel.coordination.heartbeat_member import HeartbeatMember  # noqa: F401
+    from kiel.coordination.members.heartbeat_member import HeartbeatMember  # noqa: F401
     from kiel.protocol.schema import Request, Response, Struct  # noqa: F401
 
 log = escaping.logger(__name__)

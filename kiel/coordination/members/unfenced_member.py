@@ -4,7 +4,7 @@ from tornado import gen
 
 from kiel import escaping
 from kiel.coordination import offsets
-from kiel.coordination.member_interface import Member
+from kiel.coordination.members.member_interface import Member
 from kiel.exc import BrokerError, KielError
 from kiel.groups import verdict
 from kiel.protocol import errors
@@ -16,7 +16,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.coordination.group_context import GroupContext  # noqa: F401
 
 # Applications configure logging for rejected commits under this name.
-log = escaping.logger("kiel.coordination.zookeeper_member")
+log = escaping.logger("kiel.coordination.zookeeper_groups.zookeeper_member")
 
 # The shortest backoff between coordinator lookups
 MIN_BACKOFF_SECONDS = 0.1

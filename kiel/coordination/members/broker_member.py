@@ -7,7 +7,7 @@ from tornado import gen, util
 
 from kiel import backoff, clock, escaping, futures
 from kiel.cluster import coordinator
-from kiel.coordination.member_interface import Member
+from kiel.coordination.members.member_interface import Member
 from kiel.coordination.offsets import LANE as OFFSETS_LANE
 from kiel.coordination.offsets import CommitGeneration
 from kiel.exc import BrokerConnectionError, KielError
@@ -21,7 +21,7 @@ if False:  # Python 2.7 has no typing module.
     from tornado.concurrent import Future  # noqa: F401
 
     from kiel.connection.connection import Connection  # noqa: F401
-    from kiel.coordination.context_interface import ManagedClient, ManagedContext, MemberContext  # noqa: F401
+    from kiel.coordination.members.context_interface import ManagedClient, ManagedContext, MemberContext  # noqa: F401
     from kiel.coordination.subscription import Subscription  # noqa: F401
     from kiel.groups.base_state_machine import BaseStateMachine, Event, RequestAction  # noqa: F401
     from kiel.protocol.schema import Request  # noqa: F401

@@ -3,7 +3,7 @@
 from tornado import gen
 
 from kiel import escaping
-from kiel.coordination.assigned_topics import read_description
+from kiel.coordination.members.assigned_topics import read_description
 from kiel.coordination.offsets import LANE
 from kiel.exc import KielError
 from kiel.groups import verdict

@@ -1,7 +1,7 @@
 """A member of a consumer group that uses the consumer protocol (KIP-848)."""
 
-from kiel.coordination.broker_member import machine_settings, rebalance_timeout_ms
-from kiel.coordination.heartbeat_member import HeartbeatMember
+from kiel.coordination.members.broker_member import machine_settings, rebalance_timeout_ms
+from kiel.coordination.members.heartbeat_member import HeartbeatMember
 from kiel.exc import BrokerError, UnsupportedVersionError
 from kiel.protocol import errors
 from kiel.protocol.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, HeartbeatTopicPartitions
@@ -11,7 +11,7 @@ if False:  # Python 2.7 has no typing module.
     from typing import Callable, Optional  # noqa: F401
 
     from kiel.connection.connection import Connection  # noqa: F401
-    from kiel.coordination.context_interface import ManagedClient, ManagedContext  # noqa: F401
+    from kiel.coordination.members.context_interface import ManagedClient, ManagedContext  # noqa: F401
     from kiel.groups.actions import SendGroupHeartbeat  # noqa: F401
 
 FEATURE = "group.version"

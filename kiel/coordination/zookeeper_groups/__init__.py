@@ -1,0 +1,1 @@
+"""The Member of a GroupedConsumer, with its poll timer and its checks of topics, partitions and other members."""
