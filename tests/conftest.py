@@ -170,6 +170,8 @@ def logbook(request):
         book.allow(" has been refused for ")
         book.allow("requests have waited 5 s")
         book.allow("offset commits have had no response")
+        # The commit of a start position can still be in flight when a test kills its consumer.
+        book.allow("retries it: this ManagedConsumer is closed")
         # A real ZooKeeper can be as slow.
         book.allow("cannot connect to ZooKeeper at")
         book.allow("cannot confirm its session in time")
