@@ -40,7 +40,7 @@ def choose(membership_protocol, preferred_assignors, group_protocol, server_assi
             "offers range and roundrobin, so a classic rebalance revokes all its partitions. Once every member "
             "offers cooperative-sticky, pass membership_protocol=kiel.CooperativeStickyProtocol"
         )
-    # Early builds of kiel 0.10 ignore the property, and offer only the defaults.
+    # A running member may offer only the defaults.
     offered = preferred + list(DEFAULTS)
     return [each() for each in sorted(set(offered), key=offered.index)]
 

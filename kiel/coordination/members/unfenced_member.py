@@ -15,8 +15,7 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
 
-# Applications configure logging for rejected commits under this name.
-log = escaping.logger("kiel.coordination.zookeeper_groups.zookeeper_member")
+log = escaping.logger(__name__)
 
 # The shortest backoff between coordinator lookups
 MIN_BACKOFF_SECONDS = 0.1

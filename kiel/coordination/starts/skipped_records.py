@@ -17,8 +17,7 @@ if False:  # Python 2.7 has no typing module.
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
-# Applications configure logging for these warnings under this name.
-log = escaping.logger("kiel.coordination.starts.start_positions")
+log = escaping.logger(__name__)
 
 # Why the group may need the skipped records `since` a timestamp, or since EARLIEST
 Doubt = collections.namedtuple("Doubt", ("reason", "since"))

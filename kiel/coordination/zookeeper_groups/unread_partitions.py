@@ -35,7 +35,7 @@ NO_SUBSCRIBER = "not assigned, because every subscriber has exceeded max_poll_in
 NOT_CLAIMED = (
     "assigned to %s, which has not claimed it; if that member runs kiel 0.9, stop it, because 0.9 cannot share a "
     "group with later versions (see docs/upgrading.rst). Otherwise its event loop may be blocked, its allocator fails "
-    "or (in kiel 0.10) disagrees, ZooKeeper denies it access, or its owner znodes were deleted"
+    "or disagrees, ZooKeeper denies it access, or its owner znodes were deleted"
 )
 NOT_RELEASED = (
     "assigned to this member, but another has not released it; that member's event loop may be blocked, or its "
