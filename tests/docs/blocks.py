@@ -63,5 +63,5 @@ TRANSACTIONS = '"shop-1"', '"sums", ["numbers"]', "async def convert", "gen.coro
 WEB = "class Orders", "HealthHandler, health"
 STREAMS = "PAGE", "class MyFlights", "def routing_keys", "def log_out"
 METRICS = "MetricsHandler", "set_meter_provider"
-TRACING = "class Orders", "async def bill", "tracing.extract"
+TRACING = "class Orders", "tracing.extract"
 HOSTS = "on_server_loaded", "seen = []", "pandas.DataFrame", "def consume_in_thread", "WorkerPlugin"

@@ -470,12 +470,6 @@ LISTINGS = [
         group="sales",
     ),
     Listing(
-        "processing",
-        [("docs/processing.rst", "HealthHandler")],
-        [before('print("billed:"', RECORD_ID)],
-        loop=PROCESS,
-    ),
-    Listing(
         "tutorial_step_1",
         {
             "service.py": [("docs/tutorial.rst", "run_until_stopped(server, producer)")],
@@ -525,13 +519,7 @@ LISTINGS = [
         loop=PROCESS,
     ),
     Listing(
-        "traced_server",
-        [("docs/tracing.rst", "class Orders")],
-        [before('await self.settings["producer"]', 'self.get_argument("id")')],
-        source="POST /orders",
-    ),
-    Listing(
-        "traced_worker",
+        "tracing",
         [("docs/tracing.rst", "async def bill")],
         [before("await asyncio.sleep(0.1)", RECORD_ID)],
         loop=PROCESS,

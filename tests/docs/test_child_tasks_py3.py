@@ -14,11 +14,31 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
+IN_CHILD = blocks.containing("docs/integration.rst", "def store_next")
+# The steps that the page gives for a parent that needs the batches
+IN_PARENT = """
+async def poll(topic):
+    return await consumer.consume(topic)
+
+
+topics = "orders", "events"
+children = [asyncio.create_task(poll(topic)) for topic in topics]
+try:
+    orders, events = await asyncio.gather(*children)
+    await store(orders + events)
+except BaseException:
+    for topic, child in zip(topics, children):
+        child.cancel()  # gather leaves the others running if one fails
+        consumer.give_back(topic)
+    raise
+for topic in topics:
+    consumer.acknowledge(topic)  # a later failure must not redeliver these
+"""
+
 
 @pytest.mark.parametrize("topics", [["orders"], ["orders", "events"]], ids=["one idle", "both busy"])
-@pytest.mark.parametrize("marker", ["def store_next", "def poll"])
-def test_cancelled_parent_neither_loses_nor_repeats_records(marker, topics):
-    (block,) = [block for block in blocks.python("docs/integration.rst") if marker in block]
+@pytest.mark.parametrize("block", [IN_CHILD, IN_PARENT], ids=["in child", "in parent"])
+def test_cancelled_parent_neither_loses_nor_repeats_records(block, topics):
     code = compile(block, "integration.rst", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
     sent = []
     stored = []

@@ -12,6 +12,7 @@ import tempfile
 import pytest
 
 from tests.docs import blocks
+from tests.docs.test_processing_service_py3 import SERVICE
 from tests.docs.web_application import WebApplication
 from tests.support import needs
 from tests.support.waiting import until
@@ -86,9 +87,8 @@ def test_pure_wheel_is_offered_only_to_python_2(clone):
 
 
 async def check_processing_service(python, cluster):
-    """Run the manual's process() service. smoke_test.py runs the README's GroupedConsumer application."""
-    service = blocks.containing("docs/processing.rst", "HealthHandler")
-    with contextlib.closing(WebApplication(service, cluster.brokers[0], [python, "-I"])) as application:
+    """Run a process() service. smoke_test.py runs the README's GroupedConsumer application."""
+    with contextlib.closing(WebApplication(SERVICE, cluster.brokers[0], [python, "-I"])) as application:
         await until(lambda: application.fetch_json("/health/alive"), describe=application.log)
         assert await application.fetch_json("/orders", "item=book") == {"item": "book"}
         await cluster.caught_up("billing", "orders", timeout_ms=120000)

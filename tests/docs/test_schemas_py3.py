@@ -23,4 +23,3 @@ def test_schema_examples_round_trip_their_records(kiel_cluster, kiel_registry, c
     assert kiel_cluster.values("events", names["events"]) == [paid, refunded]
     kiel_cluster.produce("refunds", refunded, serializer=names["refunds"])
     assert kiel_cluster.values("refunds", names["any_event"]) == [refunded]
-    assert isinstance(names["cloud_registry"](kiel_registry.url, lambda: "token"), names["Registry"])

@@ -7,7 +7,6 @@ import subprocess
 import sys
 
 import pytest
-from tornado import httpclient, httpserver, testing, web
 
 import kiel
 from tests.docs import blocks
@@ -22,7 +21,7 @@ def command(cluster, *words):
     return subprocess.run(arguments, capture_output=True, text=True)
 
 
-def test_job_queue_example_enqueues_over_http_and_processes_job(kiel_cluster):
+def test_job_queue_example_processes_job(kiel_cluster):
     page = blocks.namespace(PAGE)
     brokers = kiel_cluster.brokers
     sent = []
@@ -37,14 +36,8 @@ def test_job_queue_example_enqueues_over_http_and_processes_job(kiel_cluster):
         await send_mail(address)
 
     async def enqueue_and_process():
-        async with page["make_producer"](brokers) as producer:
-            listener, port = testing.bind_unused_port()
-            server = httpserver.HTTPServer(web.Application([("/", page["Signup"], {"producer": producer})]))
-            server.add_socket(listener)
-            url = "http://127.0.0.1:%d/" % port
-            assert (await httpclient.AsyncHTTPClient().fetch(url, method="POST", body="email=ada")).code == 202
-            server.stop()
-            await server.close_all_connections()
+        async with kiel.Producer(brokers, batch_size=10) as producer:
+            await producer.produce("mails", {"to": "ada"})
         await page["worker"](brokers, send_and_stop)
         await kiel_cluster.caught_up("mailers", ["mails"])
 

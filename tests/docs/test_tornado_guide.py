@@ -234,8 +234,8 @@ def test_loop_continues_after_the_first_batch(kiel_cluster):
     consumer = kiel.ManagedConsumer(kiel_cluster.brokers, "billing", ["orders"], auto_offset_reset="earliest")
     yield consumer.connect()
     shown = []
-    yield names["show_one_batch"](consumer, shown.append)
     loop = names["show_all"](consumer, shown.append)
+    yield until(lambda: shown)
     kiel_cluster.produce("orders", 2)
     yield until(lambda: 2 in shown)
     yield [consumer.close(), loop]

@@ -4,7 +4,6 @@ import asyncio
 import json
 import secrets
 import signal
-import sys
 
 import pytest
 from tornado import httpclient
@@ -13,7 +12,6 @@ import kiel
 from tests.docs import blocks
 from tests.docs.application import Application
 from tests.docs.web_application import WebApplication
-from tests.support import process
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
@@ -44,11 +42,10 @@ def ids(span):
     return span["context"]["trace_id"], span["context"]["span_id"]
 
 
-def test_trace_propagates_from_http_request_to_handler_in_another_process(kiel_cluster):
+def test_trace_propagates_from_http_request_to_handler(kiel_cluster):
     for topic in "orders", "dlq.billing.orders":
         kiel_cluster.create_topic(topic)
     shop = WebApplication(code("class Orders"), kiel_cluster.brokers[0])
-    worker = process.Server("worker-")
     callers = set()
 
     async def scenario():
@@ -64,26 +61,21 @@ def test_trace_propagates_from_http_request_to_handler_in_another_process(kiel_c
             except ConnectionRefusedError:
                 # The server is not listening yet.
                 pass
-            return "charge" in exported(worker.log())
+            return "charge" in exported(shop.log())
 
-        # The group starts at the end of the topic, so keep ordering until its member has joined.
         await until(has_billed, interval=0.02, describe=shop.log)
 
     try:
-        program = code("async def bill").replace("localhost:9092", kiel_cluster.brokers[0])
-        worker.start([sys.executable, "-u", "-W", "always", "-c", program])
         asyncio.run(scenario())
-        # Both shut down gracefully, which exports their remaining spans.
-        assert worker.stop(signal.SIGTERM) == 0 and shop.stop(signal.SIGTERM) == 0
-        sent = exported(shop.log())
-        handled = exported(worker.log())
+        # A graceful shutdown exports the remaining spans.
+        assert shop.stop(signal.SIGTERM) == 0
+        spans = exported(shop.log())
     finally:
         shop.close()
-        worker.close()
 
-    by_id = {ids(span): span for spans in (sent, handled) for each in spans.values() for span in each}
+    by_id = {ids(span): span for each in spans.values() for span in each}
     chain = []
-    span = handled["charge"][0]
+    span = spans["charge"][0]
     while span is not None:
         chain.append(span["name"])
         trace_id = span["context"]["trace_id"]

@@ -441,10 +441,20 @@ def test_all_of_them_are_there():
 def documented_features():
     """Return the table of docs/compatibility.rst as {version: {feature: cell}}."""
     with io.open(PAGE, encoding="utf-8") as page:
-        rule, heading, body = re.search(r"(?ms)^(=[= ]+)\n(Kafka +0\.8[^\n]*)\n\1\n(.*?)\n\1$", page.read()).groups()
-    spans = [column.span() for column in re.finditer("=+", rule)]
-    rows = [[line[start:end].strip() for start, end in spans] for line in [heading] + body.splitlines()]
-    return {version: {row[0]: row[column] for row in rows[1:]} for column, version in enumerate(rows[0]) if column}
+        section = page.read().partition("Supported Kafka versions")[2].partition("Message formats")[0]
+    tested = re.findall(r"\d[\d.]+\d", re.search(r"(?s)is tested on (.+?)\.\s", section).group(1))
+    rows = re.findall(r"(?m)^(\d[\d.]+)  +(.+)$", section)
+    minimums = {feature: minimum for minimum, features in rows for feature in features.split("; ")}
+
+    def numbers(version):
+        return [int(each) for each in version.split(".")]
+
+    def cell(feature, version):
+        if feature == "offsets in ZooKeeper":  # The sentence below the table
+            return "yes" if numbers(version) <= numbers(LAST_WITH_ZOOKEEPER) else "no"
+        return "yes" if numbers(version) >= numbers(minimums[feature]) else minimums[feature]
+
+    return {version: {feature: cell(feature, version) for feature in FEATURES} for version in tested}
 
 
 def test_the_documentation_has_what_worked(kafka, cells):
