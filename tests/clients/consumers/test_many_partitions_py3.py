@@ -34,3 +34,27 @@ def function_calls(partitions):
 
 def test_function_calls_grow_linearly_with_partitions():
     assert function_calls(600) < 5 * function_calls(150)
+
+
+async def calls_per_live_record(partitions):
+    """Count the calls of process() while one partition gets its records one at a time."""
+    with ScriptedCluster(1) as cluster:
+        cluster.topics = {"t": dict.fromkeys(range(partitions), 1)}
+        handled = asyncio.Queue()
+        consumer = await member_of(cluster)
+        processing = asyncio.ensure_future(consumer.process(handled.put, on_failure="raise"))
+        profile = cProfile.Profile()
+        for number in range(60):
+            if number == 10:
+                profile.enable()
+            cluster.append("t", 0, batch([b"1"]))
+            await handled.get()
+        profile.disable()
+        await consumer.close()
+        await processing
+    package = os.path.join(os.path.dirname(kiel.__file__), "processing")
+    return sum(row[1] for (path, _, _), row in pstats.Stats(profile).stats.items() if path.startswith(package)) / 50
+
+
+def test_idle_partitions_do_not_make_a_live_batch_of_process_more_expensive():
+    assert asyncio.run(calls_per_live_record(200)) < 1.5 * asyncio.run(calls_per_live_record(2))
