@@ -203,13 +203,6 @@ async def send_mail(address):
 
 asyncio.run(worker(["localhost:9092"], send_mail))
 """
-FASTAPI_IMPORTS = "import contextlib, signal, fastapi, kiel"
-FASTAPI_APPLICATION = """
-def bill(order):
-    probe.work(order["id"])
-
-app = fastapi.FastAPI(lifespan=lifespan)
-"""
 FLASK_APPLICATION = """
 import flask
 
@@ -370,16 +363,6 @@ LISTINGS = [
         forwards_signals=False,
         loop=OWN_LOOP,
         runs_on_python2=True,
-    ),
-    Listing(
-        "fastapi",
-        [FASTAPI_IMPORTS, (EXISTING, "def lifespan"), FASTAPI_APPLICATION],
-        command=UVICORN,
-        forking=UVICORN + " --workers 2",
-        statuses=UVICORN_STATUSES,
-        after_failure=STOPS,
-        starts_without_kafka=True,
-        loop=CONSUME_LOOP,
     ),
     Listing(
         "typed_service",

@@ -25,7 +25,7 @@ SAMPLE = {
     ("upgrading", "sigterm_during_query"),
     ("readme", "kafka_down_during_stop"),
     ("ioloop_start", "forked_workers"),
-    ("fastapi", "loop_fails_at_start"),
+    ("typed_service", "loop_fails_at_start"),
     ("typed_service", "loop_fails_later"),
     ("gunicorn", "forked_workers"),
 }
