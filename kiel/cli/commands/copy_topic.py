@@ -134,18 +134,15 @@ class CopyTopicCommand:
                     pass
         self._show()
 
-    def _with_cluster(self, side: str, error: KielError) -> str:
-        """Name the cluster, because the error and the commands that it advises would fit both."""
-        return str(error) if self._target_settings is self._source_settings else "%s cluster: %s" % (side, error)
-
     @contextlib.contextmanager
     def _errors_of(self, side: str) -> Iterator[None]:
+        """Name the cluster, because the error and the commands that it advises would fit both."""
         try:
             yield
         except KielError as error:
             if self._target_settings is self._source_settings:
                 raise
-            raise KielError(self._with_cluster(side, error)) from error
+            raise KielError("%s cluster: %s" % (side, error)) from error
 
     def _show(self) -> None:
         if self._is_json:
@@ -223,8 +220,8 @@ class CopyTopicCommand:
             progress.clear()
             state = self._resume_hint(await self._settle(sent))
             if isinstance(error, KielError):
-                side = "target" if isinstance(error, (ProduceError, UsageError)) else "source"
-                raise KielError("%s. %s" % (self._with_cluster(side, error), state)) from error
+                with self._errors_of("target" if isinstance(error, (ProduceError, UsageError)) else "source"):
+                    raise KielError("%s. %s" % (error, state)) from error
             sys.stderr.write("kiel copy: stopped\n%s\n" % state)
             raise
         progress.clear()
