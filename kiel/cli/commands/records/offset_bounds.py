@@ -52,8 +52,8 @@ def add_to(parser: argparse.ArgumentParser, begin: str, until: str) -> None:
         dest="begin",
         metavar="POSITION",
         help="start at beginning (earliest), end (latest), an age (30s, 15m, 2h, 7d), a time (2024-05-01T12:00, local "
-        "unless it has a time zone, or @EPOCH_MS), an offset, or -N for the last N records of each partition "
-        "(default: %s)" % begin,
+        "unless it has a time zone, or @EPOCH_MS), an offset, offsets by partition (0=1200,1=1180), or -N for the last "
+        "N records of each partition (default: %s)" % begin,
     )
     # For compatibility with kafka-console-consumer.sh.
     parser.add_argument(
