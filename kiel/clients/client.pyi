@@ -32,6 +32,7 @@ class Client:
     connections_max_idle_ms: float
     address_map: Callable[[str], str | None] | None
     connect_in_background: bool
+    fast_failover: bool
     cluster: Any
     loop: Any
     closing: bool

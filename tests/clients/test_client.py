@@ -12,7 +12,7 @@ from tornado.ioloop import IOLoop
 import kiel
 from kiel import Producer, SingleConsumer, clock, futures
 from kiel.clients.client import Client
-from kiel.cluster import REFRESHES_PER_SECOND
+from kiel.cluster.cluster import REFRESHES_PER_SECOND
 from kiel.exc import (
     BrokerConnectionError,
     ConfigurationError,

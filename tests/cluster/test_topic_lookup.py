@@ -1,7 +1,7 @@
 """Cluster.topic() requests only the topics that callers wait for."""
 
 from kiel import clock
-from kiel.cluster import REFRESHES_PER_SECOND
+from kiel.cluster.cluster import REFRESHES_PER_SECOND
 from kiel.exc import KielError, UnknownTopicError
 from tests.cluster.test_cluster import asked, started
 from tests.support.loop import on_loop

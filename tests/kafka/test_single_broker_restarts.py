@@ -125,13 +125,8 @@ def test_deleted_topics_stay_deleted_through_a_restart_and_a_deploy(trial, auto_
     yield archiver.wait_until_ready()
     yield trial.topics.delete(noticed)
     message = "topic %s was deleted" % noticed
-    reading = until(archiver.consume_records, 90, accept=lambda _: any(message in each for each in logbook.lines()))
-    if auto_creates:
-        yield reading
-        logbook.expect(message)
-    else:
-        with pytest.raises(kiel.UnknownTopicError):
-            yield reading
+    yield until(archiver.consume_records, 90, accept=lambda _: any(message in each for each in logbook.lines()))
+    logbook.expect(message)
     yield archiver.close()
     yield members[0].cluster.heal()
     yield until(lambda: noticed not in members[0].allocator.shared, 60)

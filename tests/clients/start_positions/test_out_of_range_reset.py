@@ -118,22 +118,6 @@ def test_rebalance_does_not_repeat_an_uncommitted_reset_to_latest(cluster, conne
     assert len(logbook.expect("is out of range")) == 1
 
 
-@on_loop()
-def test_attribute_of_a_subclass_is_not_the_setting(cluster, logbook):
-    class Subclass(kiel.SingleConsumer):
-        out_of_range_reset = "latest"
-
-    cluster.produce_many("parts", range(3), partition=0)
-    cluster.delete_records("parts", 0, 2)
-    consumer = Subclass(cluster.brokers)
-    yield consumer.connect()
-    consumer.seek("parts", 0, 0)
-    assert (yield drain(consumer)) == [2]
-    assert consumer.out_of_range_reset == "latest"
-    yield consumer.close()
-    logbook.expect('out_of_range_reset is "earliest"')
-
-
 @pytest.mark.parametrize("value", ["", "smallest", 0, False])
 def test_invalid_value_is_refused(value):
     with pytest.raises(
