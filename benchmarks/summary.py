@@ -12,7 +12,7 @@ FASTER, TIE, SLOWER = "kiel is faster", "kiel ties", "kiel is slower"
 # Only the workloads are chosen here. Each lists all of its peers, and the results decide under which heading.
 WORKLOADS = {
     ("loop", "Consume in a web server (event-loop lag, p99)"): "Backlog in a web server, p99 event-loop lag (ms)",
-    ("yield-grouped", "GroupedConsumer (CPU µs/record)"): "JSON backlog, CPU time (µs/record)",
+    ("yield-grouped", "GroupedConsumer (CPU µs/record)"): "``consume()`` loop over a backlog, CPU time (µs/record)",
     ("consume-6", "Consume"): "Bulk consuming (records/s)",
     ("produce-many", "Produce"): "Bulk producing (records/s)",
     ("service-batches", "Consume batches"): "Backlog with keys and headers, CPU time (µs/record)",

@@ -57,7 +57,7 @@ HEADLINES = {
     ("loop", "Consume in a web server (event-loop lag, p99)"): (
         "p99 event-loop lag while a web server consumes a backlog (ms)"
     ),
-    ("service-batches", "Consume batches"): "CPU time per record in a JSON backlog (µs)",
+    ("service-batches", "Consume batches"): "CPU time per record in a backlog with keys and headers (µs)",
     ("broker_faults", "Dead host, longest wait (s)"): "Longest `produce()` when a broker's host dies (s)",
 }
 # {heading in the README: {heading on the performance page: format of its figure}}
@@ -199,5 +199,5 @@ def headlines(saved: Saved) -> str:
     parts = [_markdown(grid)]
     if len(live) > 1:
         parts += [LIVE_INTRODUCTION, _markdown(live)]
-    caption = "The figures are medians, measured with kiel %s." % " and ".join(sorted(versions))
+    caption = "The figures are medians, measured with kiel %s." % " or ".join(sorted(versions))
     return "\n\n%s\n\n" % "\n\n".join([*parts, caption, *footnotes.notes()])
