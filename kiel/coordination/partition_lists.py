@@ -14,6 +14,9 @@ if False:  # Python 2.7 has no typing module.
 # The log names at most this many topics, and this many partitions of each.
 MAX_NAMED = 20
 
+# The most partitions in one request for start positions
+PARTITIONS_PER_REQUEST = 1000
+
 
 def sort(tps):
     # type: (Iterable[TP]) -> List[TP]

@@ -8,11 +8,14 @@ from kiel.coordination.offsets.shared_backoff import SharedBackoff
 from kiel.exc import KielError
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict  # noqa: F401
+    from typing import Any, Collection, Dict, Union  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.offsets.commits import Committed  # noqa: F401
     from kiel.coordination.offsets.offset_requests import OffsetRequests  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
+
+    Fetched = Dict[TP, Union[Committed, KielError, None]]
 
 
 class OffsetFetcher(object):

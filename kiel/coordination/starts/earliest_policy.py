@@ -19,9 +19,8 @@ from tornado import gen
 from kiel import futures
 from kiel.consuming import new_partition_offsets
 from kiel.coordination.offsets.commits import Committed, is_passing
-from kiel.coordination.partition_lists import chunks
+from kiel.coordination.partition_lists import PARTITIONS_PER_REQUEST, chunks
 from kiel.coordination.starts import group_start
-from kiel.coordination.starts.latest_policy import PARTITIONS_PER_REQUEST
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST
@@ -30,8 +29,8 @@ if False:  # Python 2.7 has no typing module.
     from typing import Any, Collection, Dict, Iterator, List, Optional, Union  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.offsets.offset_fetcher import Fetched  # noqa: F401
     from kiel.coordination.starts.group_start import GroupStart  # noqa: F401
-    from kiel.coordination.starts.latest_policy import Fetched  # noqa: F401
     from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 

@@ -19,7 +19,7 @@ from tornado import gen
 
 from kiel import clock, futures
 from kiel.consuming.new_partition_offsets import CLOCK_SKEW_MS
-from kiel.coordination.partition_lists import chunks
+from kiel.coordination.partition_lists import PARTITIONS_PER_REQUEST, chunks
 from kiel.coordination.starts import group_start
 from kiel.coordination.starts.group_start import GroupStart
 from kiel.coordination.starts.skipped_records import NO_COMMIT, NO_OFFSET, OLD_TIMESTAMPS, UNTAGGED_COMMITS, Doubt
@@ -28,15 +28,11 @@ from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Iterator, List, Optional, Set, Tuple, Union  # noqa: F401
+    from typing import Any, Collection, Dict, Iterator, List, Optional, Set, Tuple  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.commits import Committed  # noqa: F401
+    from kiel.coordination.offsets.offset_fetcher import Fetched  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
-
-    Fetched = Dict[TP, Union[Committed, KielError, None]]
-
-PARTITIONS_PER_REQUEST = 1000
 
 # How long a group may take to assign and start the partitions that it knows of
 SETTLING_MS = 60000
@@ -153,7 +149,22 @@ class LatestPolicy(object):
             return None
         return int(min(self.group_starts.values()).time)
 
-    def if_added(self, tp):
+    def lookup(self, tp, has_commits, has_begun, pattern_start):
+        # type: (TP, bool, bool, Optional[int]) -> Lookup
+        """Apply the table above. `has_commits` and `has_begun` describe the partition's topic."""
+        added = self._if_added(tp)
+        if self._group.commits_starts:
+            unused = self._before_first_use(tp[0], has_commits, has_begun, pattern_start)
+            return added or unused or self._with_committed_starts(tp[0], pattern_start)
+        if has_commits:
+            return added or self._with_manual_commits(tp[0], has_begun)
+        # Only the first owner reads an added partition from its beginning.
+        if added is not None and self._group.starts.chosen(tp) is None and not self._has_had_owner(tp):
+            return added
+        # The previous owner may not have read records that precede this member's start, so all are in doubt.
+        return Lookup(LATEST, LATEST, Doubt(NO_COMMIT, EARLIEST))
+
+    def _if_added(self, tp):
         # type: (TP) -> Optional[Lookup]
         """Return the Lookup of a partition that is new to the group, or None for an original one."""
         start = self.group_starts[tp[0]]
@@ -165,7 +176,7 @@ class LatestPolicy(object):
             return _appeared_since(self._connected_at)
         return None
 
-    def before_first_use(self, topic, has_commits, has_begun, pattern_start):
+    def _before_first_use(self, topic, has_commits, has_begun, pattern_start):
         # type: (str, bool, bool, Optional[int]) -> Optional[Lookup]
         """Return the Lookup if the previous owner may have been ready without using the topic, or None."""
         if pattern_start is None or not self._group.used.is_on_demand:
@@ -178,14 +189,14 @@ class LatestPolicy(object):
             return Lookup(pattern_start, LATEST, None)
         return None
 
-    def has_had_owner(self, tp):
+    def _has_had_owner(self, tp):
         # type: (TP) -> bool
         """Whether the partition has existed for so long that every member knows of it, and one has been reading it."""
         count, seen_at = self._growth.get(tp[0], (0, 0.0))
         age_ms = (clock.now() - seen_at) * 1000
         return tp[1] < count and age_ms > self._group.client.metadata_max_age_ms + SETTLING_MS
 
-    def with_committed_starts(self, topic, pattern_start):
+    def _with_committed_starts(self, topic, pattern_start):
         # type: (str, Optional[int]) -> Lookup
         """An original partition has lost its offset, unless no owner has been ready yet."""
         start = self.group_starts[topic]
@@ -195,17 +206,12 @@ class LatestPolicy(object):
         is_new_group = since >= max(self._connected_at, _now() - SETTLING_MS)
         return Lookup(LATEST, LATEST, None if is_new_group else Doubt(NO_OFFSET, since))
 
-    def with_manual_commits(self, topic, has_begun):
+    def _with_manual_commits(self, topic, has_begun):
         # type: (str, bool) -> Lookup
         """An original partition may have older records, so an allowance for clock skew would replay them."""
         start = self.group_starts[topic]
         doubt = Doubt(UNTAGGED_COMMITS, EARLIEST) if start.is_takeover else None
         return Lookup(start.time if has_begun else LATEST, LATEST, doubt)
-
-    def without_commits(self):
-        # type: () -> Lookup
-        """The previous owner may not have read records that precede this member's start, so all are in doubt."""
-        return Lookup(LATEST, LATEST, Doubt(NO_COMMIT, EARLIEST))
 
 
 def _now():

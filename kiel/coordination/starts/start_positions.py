@@ -1,27 +1,22 @@
 """Chooses where a group member's partitions start, and has that choice committed.
 
-A partition starts at its committed offset. Without one, the EarliestPolicy or the LatestPolicy decides. Under "latest",
-a member that has owned the partition before returns to its own position.
-
-A member also keeps an out-of-range reset that the application has not committed yet.
+A partition starts at its committed offset. Without one, the EarliestPolicy decides, or LatestStarts does.
 """
 
 import collections
-import functools
 import logging
-import time
 
 from tornado import gen
 
 from kiel import escaping, futures
-from kiel.consuming import new_partition_offsets, retriable_errors
+from kiel.consuming import retriable_errors
 from kiel.consuming.offsets import RESETS
 from kiel.coordination.offsets import commit_tags
 from kiel.coordination.offsets.commits import Committed, is_passing
-from kiel.coordination.partition_lists import chunks, describe, sort
-from kiel.coordination.starts import group_start, old_partitions, skipped_records
+from kiel.coordination.partition_lists import PARTITIONS_PER_REQUEST, chunks, describe, sort
+from kiel.coordination.starts import group_start
 from kiel.coordination.starts.earliest_policy import EarliestPolicy
-from kiel.coordination.starts.latest_policy import PARTITIONS_PER_REQUEST, LatestPolicy
+from kiel.coordination.starts.latest_starts import LatestStarts
 from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets
 from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError
 from kiel.groups.protocol import by_topic
@@ -34,8 +29,7 @@ if False:  # Python 2.7 has no typing module.
 
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.starts.latest_policy import Fetched, Lookup, TopicCommits  # noqa: F401
-    from kiel.coordination.starts.skipped_records import Doubt  # noqa: F401
+    from kiel.coordination.offsets.offset_fetcher import Fetched  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
     Tenures = Dict[TP, int]
@@ -49,12 +43,8 @@ MANUAL_COMMIT_SECONDS = 0.5
 RETRY_SECONDS = 1.0
 
 # The partition started at `offset`, which is None until its lookup has finished. `topic_id` is None before Kafka 2.8.
-# Without any commit, it resumes at `resume`, which is None once another member has been assigned the partition.
-_Choice = collections.namedtuple("_Choice", ("offset", "topic_id", "resume"))
-_UNCHOSEN = _Choice(None, None, None)
-
-# Retention deleted the position `expired`, and "latest" replaced it with `offset`, which kiel does not commit.
-_Reset = collections.namedtuple("_Reset", ("expired", "offset", "topic_id"))
+_Choice = collections.namedtuple("_Choice", ("offset", "topic_id"))
+_UNCHOSEN = _Choice(None, None)
 
 
 class StartPositions(object):
@@ -70,27 +60,22 @@ class StartPositions(object):
         self._assignment = group.assignment
         self._offsets = group.offsets
         self._commits = group.offsets.commits
-        self.policy = LatestPolicy(group)
         self._zookeeper_offsets = ZookeeperOffsets(group)
         self._earliest = EarliestPolicy(group, self._zookeeper_offsets)
+        self.latest = LatestStarts(group, self, self._zookeeper_offsets)
         self._choices = {}  # type: Dict[TP, _Choice]  # for partitions that had no committed offset when last assigned
         self._probe = futures.resolved(None)  # the latest offset fetch of commit_manually()
         self._looking_up = set()  # type: Set[PartitionReader]
         self._provisional = set()  # type: Set[TP]  # at the beginning until their topic is in use
-        self._resets = {}  # type: Dict[TP, _Reset]
-        self._revoked = set()  # type: Set[TP]  # those of `_choices` that the current rebalance has revoked
-        self._unreported = {}  # type: Dict[TP, Doubt]  # for partitions that started before their topic was in use
 
     def forget_unused_topics(self):
         # type: () -> None
         """Discard the state of the topics that are neither subscribed nor assigned."""
         used = self._assignment.topics.union(self._group.subscription.topics)
-        self.policy.retain(used)
+        self.latest.retain(used)
         self._earliest.retain(used)
         self._zookeeper_offsets.retain(used)
-        self._unreported = {tp: doubt for tp, doubt in self._unreported.items() if tp[0] in used}
         self._choices = {tp: choice for tp, choice in self._choices.items() if tp[0] in used}
-        self._resets = {tp: reset for tp, reset in self._resets.items() if tp[0] in used}
 
     # -- choosing
 
@@ -112,8 +97,7 @@ class StartPositions(object):
     def _find(self, tenures):
         # type: (Tenures) -> Any
         tasks = self._group.tasks
-        # The group begins to read the other topics with this assignment, unless a commit shows an earlier start.
-        begun = set(self.policy.group_starts)
+        begun = self.latest.begun_topics()
         left = sort(tenures)
         attempt = 0
         while left and not self._consumer.closing:
@@ -140,7 +124,7 @@ class StartPositions(object):
                 unused.append(tp)
         return used + unused
 
-    @gen.coroutine
+    @futures.delegating
     def _attempt(self, tps, tenures, begun, failed):
         # type: (List[TP], Tenures, Set[str], Set[TP]) -> Any
         """Try once to position `tps`. Add those with a non-retriable error to `failed`."""
@@ -156,22 +140,19 @@ class StartPositions(object):
         elif policy == "earliest":
             yield futures.in_slices(self._start_provisionally(uncommitted, tenures))
             found = yield self._earliest.look_up(self.unpositioned(uncommitted, tenures))
-            yield futures.in_slices(self._apply(sort(found), found, tenures, failed))
+            yield futures.in_slices(self.apply(sort(found), found, tenures, failed))
         else:
-            commits = yield self.policy.read_commits(uncommitted, fetched, begun)
-            lookups = yield futures.in_slices(self._plan(uncommitted, commits, tenures, begun, failed))
-            yield [self._look_up(lookup, some, tenures, failed) for lookup, some in lookups.items()]
+            yield self.latest.start(uncommitted, fetched, tenures, begun, failed)
 
     def _resume(self, tps, fetched, tenures, failed):
         # type: (List[TP], Fetched, Tenures, Set[TP]) -> Iterator[None]
         """Start the partitions that have a committed offset, in short steps."""
-        for tp in self._in_turn(tps, tenures):
+        for tp in self.in_turn(tps, tenures):
             result = fetched[tp]
             if result is None:
                 self._choices.setdefault(tp, _UNCHOSEN)
             elif isinstance(result, Committed):
                 self._choices.pop(tp, None)
-                self._unreported.pop(tp, None)
                 self._offsets.refresh.found(tp, result.offset)
                 self._commits.note_stored(tp, result)
                 self._group.stranded_retries.note_commit(result.metadata)
@@ -179,32 +160,16 @@ class StartPositions(object):
                 self._offsets.metadata.inherit_fingerprint(tp, result)
                 self._earliest.note_commit(tp[0], result.metadata)
                 self._zookeeper_offsets.note_commit(tp)
-                self._restore_reset(tp, result.offset)
+                self.latest.note_commit(tp, result.offset)
             elif not is_passing(result):
                 self._assignment.fail(tp, result)
                 failed.add(tp)
             yield None
 
-    def _restore_reset(self, tp, committed):
-        # type: (TP, int) -> None
-        """If the committed offset has expired, resume at this member's last reset. Another would skip more records."""
-        reset = self._resets.pop(tp, None)
-        if reset is None or committed > reset.expired or reset.topic_id != self._consumer.cluster.topic_ids.get(tp[0]):
-            return
-        self._assignment.assigned_reader(tp).progress.note_reset(reset.expired, reset.offset)
-        self._assignment.start_at(tp, reset.offset)
-        self._assignment.started(tp, reset.offset, None)
-
-    def _in_turn(self, tps, tenures):
+    def in_turn(self, tps, tenures):
         # type: (List[TP], Tenures) -> Iterator[TP]
         """Like ``unpositioned``, but lazy: a rebalance or a seek can occur between two steps."""
         return (tp for tp in tps if self.unpositioned([tp], tenures))
-
-    def _start_by(self, tps, timestamp, tenures):
-        # type: (List[TP], int, Tenures) -> Iterator[None]
-        for tp in self._in_turn(tps, tenures):
-            self._assignment.start_by(tp, timestamp)
-            yield None
 
     def _start_provisionally(self, tps, tenures):
         # type: (List[TP], Tenures) -> Iterator[None]
@@ -212,7 +177,7 @@ class StartPositions(object):
 
         By then, retention may have moved the beginning. The real lookup can also cost a znode read per partition.
         """
-        for tp in self._in_turn(tps, tenures):
+        for tp in self.in_turn(tps, tenures):
             reader = self._assignment.assigned_reader(tp)
             # A subclass's determine_offsets() may keep or change the position, so it needs the real one.
             if not (reader.is_in_use or reader.progress.is_starting):
@@ -228,85 +193,11 @@ class StartPositions(object):
             for partition in partitions:
                 self._assignment.fail((topic, partition), error)
 
-    # -- "latest"
-
-    def _plan(self, tps, commits, tenures, begun, failed):
-        # type: (List[TP], TopicCommits, Tenures, Set[str], Set[TP]) -> Iterator[Any]
-        """Start the partitions that need no Lookup, in short steps. The result is {Lookup: the other tps}."""
-        lookups = collections.defaultdict(list)
-        pattern_start = self.policy.pattern_start()
-        for tp in self._in_turn(tps, tenures):
-            topic = tp[0]
-            has_commits = topic in commits.committed
-            if topic in commits.errors:
-                if not is_passing(commits.errors[topic]):
-                    self._assignment.fail(tp, commits.errors[topic])
-                    failed.add(tp)
-            elif not self._return_to_choice(tp, has_commits):
-                lookup = self._lookup_for(tp, has_commits, topic in begun, pattern_start)
-                if lookup.doubt is not None and not self._group.used.includes(topic):
-                    self._unreported[tp] = lookup.doubt
-                    lookup = lookup._replace(doubt=None)
-                lookups[lookup].append(tp)
-            yield None
-        yield lookups
-
-    def _return_to_choice(self, tp, has_commits):
-        # type: (TP, bool) -> bool
-        """Start a partition from what this member knows of it. Return False if that does not apply."""
-        if self.chosen(tp) is None:
-            return False
-        choice = self._choices[tp]
-        offset = choice.offset if has_commits or self._group.commits_starts else choice.resume
-        if offset is None:
-            return False
-        self._start_at(tp, offset)
-        self._choices[tp] = choice._replace(resume=offset)
-        return True
-
-    def _lookup_for(self, tp, has_commits, has_begun, pattern_start):
-        # type: (TP, bool, bool, Optional[int]) -> Lookup
-        policy = self.policy
-        added = policy.if_added(tp)
-        if self._group.commits_starts:
-            unused = policy.before_first_use(tp[0], has_commits, has_begun, pattern_start)
-            return added or unused or policy.with_committed_starts(tp[0], pattern_start)
-        if has_commits:
-            return added or policy.with_manual_commits(tp[0], has_begun)
-        # Only the first owner reads an added partition from its beginning.
-        if added is not None and self.chosen(tp) is None and not policy.has_had_owner(tp):
-            return added
-        return policy.without_commits()
-
-    @gen.coroutine
-    def _look_up(self, lookup, tps, tenures, failed):
-        # type: (Lookup, List[TP], Tenures, Set[TP]) -> Any
-        is_timestamp = lookup.since not in (EARLIEST, LATEST)
-        if not is_timestamp and lookup.doubt is None:
-            yield futures.in_slices(self._start_by(tps, lookup.since, tenures))
-            return
-        list_offsets = functools.partial(new_partition_offsets.ask_leaders, self._consumer)
-        found = yield new_partition_offsets.look_up(list_offsets, tps, lookup.since, lookup.fallback)
-        if is_timestamp and self.policy.met_starting_broker:
-            undetermined = [tp for tp in tps if found[tp] == EARLIEST]
-            found.update((yield old_partitions.end_offsets(self._consumer, undetermined, lookup.since)))
-        skipped = {}  # type: Dict[TP, Any]
-        if lookup.doubt is not None:
-            starts = {tp: offset for tp, offset in found.items() if not isinstance(offset, KielError)}
-            skipped = yield skipped_records.count(self._group, starts, lookup.doubt)
-            found.update({tp: error for tp, error in skipped.items() if isinstance(error, KielError)})
-        started = yield futures.in_slices(self._apply(tps, found, tenures, failed))
-        skipped_records.warn(self._group, {tp: skipped[tp] for tp in started if tp in skipped}, lookup.doubt)
-        used = [tp for tp in started if self._group.used.includes(tp[0])]
-        if used and is_timestamp:
-            text = "group %s: no committed offset for %s; reading from the group's start, %d s ago"
-            log.info(text, self._group.name, describe(used), time.time() - lookup.since / 1000.0)
-
-    def _apply(self, tps, found, tenures, failed):
+    def apply(self, tps, found, tenures, failed):
         # type: (List[TP], Dict[TP, Union[int, KielError]], Tenures, Set[TP]) -> Iterator[Optional[List[TP]]]
         """Apply a lookup's results in short steps. The result lists the partitions that now have a position."""
         started = []
-        for tp in self._in_turn(tps, tenures):
+        for tp in self.in_turn(tps, tenures):
             result = found[tp]
             if result == EARLIEST:
                 self._assignment.start_by(tp, EARLIEST)
@@ -326,11 +217,16 @@ class StartPositions(object):
         self._assignment.start_at(tp, offset)
         self._assignment.started(tp, offset, LATEST)
 
-    # -- partitions that leave without a commit
+    def return_to(self, tp, offset):
+        # type: (TP, int) -> None
+        """Start a partition that this member has owned before. ``chosen`` still returns its first start."""
+        choice = self._choices[tp]
+        self._start_at(tp, offset)
+        self._choices[tp] = choice
 
     def revoking(self, tps):
         # type: (Iterable[TP]) -> None
-        """Keep the acknowledged offsets of these partitions, which are about to be revoked or lost."""
+        """These partitions are about to be revoked or lost. Keep the starts of those without a commit."""
         for tp in tps:
             reader = self._assignment.reader(tp)
             self._provisional.discard(tp)
@@ -339,38 +235,8 @@ class StartPositions(object):
             if self._commits.has_committed(tp):
                 del self._choices[tp]
                 self._zookeeper_offsets.note_commit(tp)
-                continue
-            self._revoked.add(tp)
-            acknowledged = self._assignment.batches.acknowledged.get(tp[0], {}).get(tp[1])
-            # process() acknowledges records before they are handled.
-            if acknowledged is not None and not self._group.is_processing:
-                self._choices[tp] = self._choices[tp]._replace(resume=reader.progress.rewind_offset(acknowledged))
-
-    def note_assignment(self):
-        # type: () -> None
-        """Once a rebalance is complete, the revoked partitions that did not return have another owner."""
-        ownership = self._group.ownership
-        if self._revoked and self._group.member.is_current and not ownership.is_adopting:
-            for tp in self._revoked.difference(ownership.tps).intersection(self._choices):
-                self._choices[tp] = self._choices[tp]._replace(resume=None)
-            self._revoked = {tp for tp in self._revoked if tp in ownership.withheld}
-
-    def undo_resumes(self, tps):
-        # type: (Iterable[TP]) -> Dict[TP, int]
-        """A transaction with records of these revoked partitions has aborted, so their acknowledgements are void.
-
-        Returns the offsets to rewind to, for those that have already resumed.
-        """
-        rewinds = {}
-        for tp in tps:
-            start = self.chosen(tp)
-            if start is None or self._choices[tp].resume == start or self._commits.has_committed(tp):
-                continue
-            self._choices[tp] = self._choices[tp]._replace(resume=start)
-            reader = self._assignment.reader(tp)
-            if reader is not None and reader.position is not None:
-                rewinds[tp] = start
-        return rewinds
+            else:
+                self.latest.revoking(tp, reader)
 
     # -- topics that come into use
 
@@ -379,7 +245,7 @@ class StartPositions(object):
         """Commit and report the starts that were found before these partitions' topics were in use."""
         self._replace_provisional(self._provisional.intersection(tps))
         self.store(tps)
-        self._report(tps)
+        self.latest.report(tps)
 
     def _replace_provisional(self, tps):
         # type: (Set[TP]) -> None
@@ -404,33 +270,17 @@ class StartPositions(object):
             if reader.position == offset and not reader.progress.is_starting:
                 self._commit_start(tp, offset, RESETS.get(self._consumer.auto_offset_reset))
 
-    def _report(self, tps):
-        # type: (Iterable[TP]) -> None
-        by_doubt = collections.defaultdict(dict)  # type: Dict[Doubt, Dict[TP, int]]
-        for tp in tps:
-            reader = self._assignment.assigned_reader(tp)
-            if tp in self._unreported and reader.is_in_use and reader.position is not None:
-                by_doubt[self._unreported.pop(tp)][tp] = reader.position
-        for doubt, starts in by_doubt.items():
-            self._group.tasks.spawn(skipped_records.report(self._group, starts, doubt))
-
     # -- storing
 
     def started(self, tp, offset, timestamp):
         # type: (TP, int, Optional[int]) -> None
         """A lookup of `timestamp` has moved a partition to `offset`. `timestamp` is None for an out-of-range reset."""
-        topic_id = self._consumer.cluster.topic_ids.get(tp[0])
         # The application may have committed during the first lookup, and the start must not replace that offset.
         is_first = timestamp is not None and tp in self._choices and self._choices[tp].offset is None
         is_superseded = is_first and self._has_explicit_commit(tp)
         if tp in self._choices or not self._group.used.includes(tp[0]):
-            self._choices[tp] = _Choice(offset, topic_id, offset)
-        if timestamp is None and self._assignment.out_of_range.value == "latest" and not self._group.commits_starts:
-            expired = self._assignment.assigned_reader(tp).progress.expired_position
-            # Without a topic id, the reset could be applied to a recreated topic.
-            if expired is not None and topic_id is not None:
-                self._resets[tp] = _Reset(expired, offset, topic_id)
-        self._report([tp])
+            self._choices[tp] = _Choice(offset, self._consumer.cluster.topic_ids.get(tp[0]))
+        self.latest.started(tp, offset, timestamp)
         if timestamp is None:
             # The application may have committed part of its unacknowledged batch.
             committed = self._commits.committed([tp]).get(tp, 0)
@@ -446,7 +296,7 @@ class StartPositions(object):
         # type: (TP, int, Optional[int]) -> None
         is_first = timestamp is not None and tp in self._choices and not self._commits.has_committed(tp)
         if is_first and self._consumer.auto_offset_reset != "earliest":
-            self._zookeeper_offsets.warn_if_ignored(tp, offset)
+            self.latest.ignored_offsets.check(tp, offset)
         if self._group.autocommits:
             self._commits.acknowledge(tp, offset)
             self._offsets.automatic.commit_now(tp)
@@ -555,7 +405,7 @@ class StartPositions(object):
     def tagged(self, topic, metadata, max_characters):
         # type: (str, str, float) -> str
         """Return kiel's own commit metadata with the topic's GroupStart and the member's tag, as far as they fit."""
-        start = self.policy.group_starts.get(topic)
+        start = self.latest.policy.group_starts.get(topic)
         if self._consumer.auto_offset_reset == "earliest" and topic in self._assignment.topics:
             start = self._earliest.group_start(topic)
         for text in commit_tags.append(metadata, self._group.member.commit_tag), metadata:

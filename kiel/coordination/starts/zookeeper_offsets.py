@@ -1,6 +1,6 @@
 """A group's offsets in ZooKeeper, where kiel 0.9 stored them, for the partitions that have none in Kafka.
 
-A member with "earliest" resumes at these offsets. One with "latest" ignores them, and warns if that makes a difference.
+A member with "earliest" resumes at these offsets.
 """
 
 import collections
@@ -11,8 +11,7 @@ from tornado import gen, locks
 from kiel import escaping
 from kiel.cluster import kraft_migration, offset_fetch_guard
 from kiel.consuming.new_partition_offsets import ask_leaders, offsets_at
-from kiel.coordination.partition_lists import chunks, describe
-from kiel.coordination.starts.latest_policy import PARTITIONS_PER_REQUEST
+from kiel.coordination.partition_lists import describe
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic
 from kiel.protocol import errors
@@ -49,14 +48,6 @@ _UNREADABLE = (
     "there, records are repeated"
 )
 
-_IGNORED = (
-    "group %s has offsets for %s only in ZooKeeper, but this member uses those in Kafka, so it skips %d records and "
-    "repeats %d. If the topic was recreated after the group last committed to ZooKeeper, those offsets are stale: "
-    "ignore this warning. Otherwise, to resume from them and recover skipped records, stop all members. Then run "
-    "`kiel groups copy-offsets %s --zookeeper HOSTS --allow-rewind`, or restart them as GroupedConsumers with "
-    'offset_storage="zookeeper"; see ' + kraft_migration.GUIDE
-)
-
 
 def can_store_offsets_in_zookeeper(versions):
     # type: (Mapping[int, Tuple[int, int]]) -> bool
@@ -72,21 +63,20 @@ class ZookeeperOffsets(object):
         self._group = group
         self._cluster = group.client.cluster
         self._failures = collections.Counter()  # type: Counter[TP]  # failed attempts of inherit()
-        self._pending = {}  # type: Dict[TP, int]  # ignored ones' start positions; a task runs while there are any
-        self._settled = set()  # type: Set[TP]  # their znodes no longer matter
+        self.settled = set()  # type: Set[TP]  # their znodes no longer matter
         self._lock = locks.Lock()  # each request closes the connection
 
     def note_commit(self, tp):
         # type: (TP) -> None
         """The partition has an offset in Kafka. If the topic's deletion removes it, any znode is older still."""
-        self._settled.add(tp)
+        self.settled.add(tp)
 
     def retain(self, topics):
         # type: (Collection[str]) -> None
         """Discard the state of all other topics."""
-        self._settled = {tp for tp in self._settled if tp[0] in topics}
+        self.settled = {tp for tp in self.settled if tp[0] in topics}
 
-    def _may_exist(self):
+    def may_exist(self):
         # type: () -> bool
         if self._group.offsets.are_in_zookeeper:
             return False
@@ -96,25 +86,23 @@ class ZookeeperOffsets(object):
         # A ManagedConsumer often runs on a hosted service, which may answer version 0 with the member's own commit.
         return kraft_migration.is_zookeeper_mode(connection)
 
-    # -- "earliest"
-
     @gen.coroutine
     def inherit(self, tps):
         # type: (List[TP]) -> Any
         """Return {tp: its offset in ZooKeeper, else EARLIEST; or a KielError}. The caller retries the omitted ones."""
-        unknown = [tp for tp in tps if tp not in self._settled] if tps and self._may_exist() else []
+        unknown = [tp for tp in tps if tp not in self.settled] if tps and self.may_exist() else []
         found = dict.fromkeys(set(tps).difference(unknown), EARLIEST)  # type: Dict[TP, Union[int, KielError]]
         if not unknown:
             raise gen.Return(found)
-        stored = yield self._fetch(unknown)
+        stored = yield self.fetch(unknown)
         if stored is None:
             found.update(dict.fromkeys(self._exhausted(unknown), EARLIEST))
             raise gen.Return(found)
-        stored = yield self._without_recreated_topics(stored)
+        stored = yield self.without_recreated_topics(stored)
         for tp in unknown:
             self._failures.pop(tp, None)
             found[tp] = stored.get(tp, EARLIEST)
-        self._settled.update(tp for tp in unknown if tp not in stored)
+        self.settled.update(tp for tp in unknown if tp not in stored)
         inherited = [tp for tp in unknown if tp in stored and not isinstance(stored[tp], KielError)]
         if inherited:
             log.warning(_INHERITED, self._group.name, describe(inherited))
@@ -133,46 +121,10 @@ class ZookeeperOffsets(object):
             log.warning(_UNREADABLE, self._group.name, describe(exhausted))
         return exhausted
 
-    # -- "latest"
-
-    def warn_if_ignored(self, tp, start):
-        # type: (TP, int) -> None
-        """Compare a partition's start position with its offset in ZooKeeper, in the background."""
-        if tp in self._settled or not self._may_exist():
-            return
-        is_running = bool(self._pending)
-        self._pending[tp] = start
-        if not is_running:
-            self._group.tasks.spawn(self._compare())
-
-    @gen.coroutine
-    def _compare(self):
-        # type: () -> Any
-        yield gen.moment  # for the other partitions of the same lookup
-        gaps = {}  # type: Dict[TP, int]
-        ahead = {}  # type: Dict[TP, int]  # the offsets in ZooKeeper that follow the start position
-        while self._pending:
-            for tps in chunks(list(self._pending), PARTITIONS_PER_REQUEST):
-                stored = (yield self._fetch(tps)) or {}
-                self._settled.update(stored)
-                for tp in tps:
-                    start = self._pending.pop(tp)
-                    if stored.get(tp, start) != start:
-                        gaps[tp] = start - stored[tp]
-                    if stored.get(tp, start) > start:
-                        ahead[tp] = stored[tp]
-        valid = yield self._without_recreated_topics(ahead)
-        recreated = {tp[0] for tp in ahead if tp not in valid}
-        gaps = {tp: gap for tp, gap in gaps.items() if tp[0] not in recreated}
-        if gaps:
-            skipped = sum(gap for gap in gaps.values() if gap > 0)
-            repeated = sum(-gap for gap in gaps.values() if gap < 0)
-            log.warning(_IGNORED, self._group.name, describe(gaps), skipped, repeated, self._group.name)
-
     # -- requests
 
     @gen.coroutine
-    def _without_recreated_topics(self, stored):
+    def without_recreated_topics(self, stored):
         # type: (Dict[TP, int]) -> Any
         """Omit the topics with an offset beyond the end of its log. Deleting a topic leaves its znodes behind.
 
@@ -184,7 +136,7 @@ class ZookeeperOffsets(object):
         raise gen.Return({tp: failed.get(tp, offset) for tp, offset in stored.items() if tp[0] not in recreated})
 
     @gen.coroutine
-    def _fetch(self, tps):
+    def fetch(self, tps):
         # type: (List[TP]) -> Any
         """Return {tp: offset in ZooKeeper}, or None after a failure. Any broker can read them."""
         topics = [OffsetFetchRequestTopic(name=name, partition_indexes=each) for name, each in by_topic(tps).items()]

@@ -318,7 +318,7 @@ class TransactionInput(object):
         if taken is None or self._consumer.closing:
             return {}
         first = {tp: offset for tp, offset in taken.first.items() if tp[0] in self._claimed}
-        first.update(self._group.starts.undo_resumes(tp for tp in taken.gone if tp[0] in self._claimed))
+        first.update(self._group.starts.latest.undo_resumes(tp for tp in taken.gone if tp[0] in self._claimed))
         assignment.take_back(first)
         for tp in first:
             if self._is_sought_before(tp, first[tp]):
