@@ -18,10 +18,9 @@ def commit_twice(tracker, refused=None, vanished=lambda topic: None):
         sent.append(metadata)
 
     async def main():
-        metadata = SimpleNamespace(shortest_refused=refused, default="", with_fingerprint=lambda *arguments: None)
-        offsets = SimpleNamespace(explicit=SimpleNamespace(commit=commit), metadata=metadata)
+        offsets = SimpleNamespace(commit=commit, refused_metadata_length=refused)
+        offsets.tagged = lambda tp, offset, metadata, limit: metadata
         group = SimpleNamespace(name="g", offsets=offsets, assignment=SimpleNamespace(vanished=vanished))
-        group.starts = SimpleNamespace(tagged=lambda topic, metadata, limit: metadata)
         context = SimpleNamespace(consumer=None, group=group, tracker=tracker, errors=SimpleNamespace(unreadable=set))
         for _ in range(2):
             await committer.Committer(context).commit_final()

@@ -5,10 +5,10 @@ import collections
 import contextlib
 import random
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
-from kiel.coordination.offsets.commits import Commits
 from kiel.exc import KielError, ProduceError, TransactionAbortedError, UnknownTopicError
 from kiel.processing import transactional_output
 from kiel.processing.backoff_scheduler import BackoffScheduler
@@ -140,11 +140,8 @@ def test_cancelled_commit_is_not_repeated():
         cluster = Cluster(1)
         member = await new_member(cluster, TPS[:1])
         consumer = SimpleNamespace(auto_commit_interval_ms=1)
-        metadata = SimpleNamespace(shortest_refused=None, default="", with_fingerprint=lambda *arguments: None)
-        offsets = SimpleNamespace(metadata=metadata, commits=Commits(0, lambda _: 0))
-        offsets.refresh = SimpleNamespace(end_transaction=lambda tps: None, note=lambda tp, offset: None)
-        starts = SimpleNamespace(tagged=lambda topic, metadata, limit: metadata)
-        group = SimpleNamespace(name="g", offsets=offsets, starts=starts)
+        offsets = mock.Mock(tagged=lambda tp, offset, metadata, limit: metadata)
+        group = SimpleNamespace(name="g", offsets=offsets)
         errors = RecurringErrors("g", is_outage=lambda: False)
         context = SimpleNamespace(consumer=consumer, group=group, tracker=member.tracker, errors=errors)
         committer = TransactionalCommitter(context, member.outbox)

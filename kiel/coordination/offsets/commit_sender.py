@@ -13,21 +13,59 @@ An explicit commit does not begin if:
    ``process()`` is running (``GroupConsumer.commit_offsets``).
 6. An override of ``commit_offsets`` does not call the inherited method, or the member's session may have expired
    before kiel calls it (``CommitOverride.run``).
-7. It is that of ``process()``, and the topic was deleted (``Committer``).
 
-This module then delays, omits or fails a commit if:
+``process()`` makes explicit commits or transactions, but omits or delays a partition's if:
 
-8. kiel's exit function has left the group (``exit_error``).
-9. ZooKeeper has yet to confirm the member's session or partitions (``await_ownership``, ``session_confirmation``).
-10. Another commit is in flight (``lock``).
-11. The topic was deleted, or the partition was revoked or lost (``sendable``; ``Commits.drop`` for automatic commits).
-12. A commit that was requested later has succeeded (``sendable``; ``Commits.take`` for automatic commits).
-13. A commit that was requested later is in doubt, and is sent in its place (``send``).
-14. The member has no generation, or its session may have expired (``_send_once``).
-15. The coordinator is unknown or unreachable (``OffsetRequests``).
-16. While a GroupedConsumer connected to the coordinator, ZooKeeper stopped responding or a partition was revoked
+7. Its offset and metadata are unchanged, or its topic is unreadable (``Committer._pending``). Without transactions, a
+   deleted topic is omitted too.
+8. The commit interval or a backoff has not passed, or the previous commit is running (``Committer.run``).
+9. With transactions, a record with output is unfinished, the transaction must abort, the output of an aborted one has
+   not been resent, or ``process()`` has ended (``Outbox.commit``).
+
+A start position or an out-of-range reset becomes one of those commits, unless:
+
+10. Its topic is neither in use nor stored for "latest", or the application began a commit during the first lookup
+    (``StartPositions.started``). A later first use omits a partition that has moved or has a commit (``store``).
+11. `autocommit` is off or ``process()`` is running. A first start then waits for ``process()``, or for a
+    ``commit_offsets()`` without offsets (``StartCommits.commit``).
+12. In that ``commit_offsets()``, `auto_offset_reset` is "none", the topic is unused or missing, or a transaction or
+    commit of the partition is running. The preceding offset fetch fails or finds an offset, that of an earlier call is
+    unanswered, or a broker has refused the start before (``StartCommits.commit_manually``).
+
+A recommit does not begin if:
+
+13. The offsets are in ZooKeeper or cannot expire, or the partition is not due (``OffsetRecommitter.run``).
+14. The partition was revoked, or is in a transaction or another recommit (``OffsetRecommitter._send``).
+15. The preceding offset fetch fails or finds a changed offset, or an automatic commit is in doubt and being retried
+    (``_select_unchanged``). A vanished offset needs a topic id and the member's request (offset_restorer.py).
+16. At close, the final commit has failed, the partition is not idle or has no offset, one of its commits is in doubt,
+    or the consumer has no ``stop_at()`` and the recommit would delay the next owner (``before_close``).
+
+This module then delays, omits or fails a commit if (17, 18 and 20 to 22 do not apply to recommits):
+
+17. kiel's exit function has left the group (``exit_error``).
+18. ZooKeeper has yet to confirm the member's session or partitions (``await_ownership``, ``session_confirmation``).
+19. Another commit is in flight (``lock``).
+20. The topic was deleted, or the partition was revoked or lost (``sendable``; ``Commits.drop`` for automatic commits).
+21. A commit that was requested later has succeeded (``sendable``; ``Commits.take`` for automatic commits).
+22. A commit that was requested later is in doubt, and is sent in its place (``send``).
+23. The member has no generation, or its session may have expired (``_send_once``).
+24. The coordinator is unknown or unreachable (``OffsetRequests``).
+25. While a GroupedConsumer connected to the coordinator, ZooKeeper stopped responding or a partition was revoked
     (``send_when_connected``).
-17. The client has closed, or the deadline of an explicit or final commit has passed.
+26. The client has closed, or the deadline of an explicit commit, a final commit or a recommit at close has passed.
+
+A transaction's offsets do not pass through this module. The producer delays, omits or fails them if:
+
+27. The offsets are in ZooKeeper, or the application sends them during ``process()`` (``_transaction_input``).
+28. The topics that it covers have no new acknowledged offset, or it is ambiguous which loop's batch it covers
+    (``TransactionInput.offsets``).
+29. The records were revoked or rewound, or their topic was recreated (``offsets`` and ``checked`` there).
+30. The consumer has closed, the member has no generation or its session may have expired, a partition was revoked, or
+    the topic was deleted (``TransactionInput.committer``).
+31. A recommit or the commit of a start position is in flight (``GroupOffsets.begin_transaction``).
+32. The transaction is not open, or it covers several partitions and the broker cannot fence the member
+    (``TransactionManager``, ``transaction_requests.py``).
 
 A commit that is too large for the coordinator is sent again in parts (``_send_in_parts``).
 

@@ -33,7 +33,7 @@ class ExplicitCommits(object):
 
     @futures.public_coroutine
     def commit(self, offsets, metadata, seconds, done=None, is_automatic=False):
-        # type: (Dict[TP, int], Union[str, Dict[TP, str]], float, Optional[Set[TP]], bool) -> Any
+        # type: (Dict[TP, int], Union[str, Dict[TP, str], None], float, Optional[Set[TP]], bool) -> Any
         """Commit `offsets`. Raise the first non-retriable error, or DeadlineError after `seconds`.
 
         `done` collects the partitions that succeed, even if others fail. `is_automatic`: the commit is made on kiel's
@@ -53,7 +53,7 @@ class ExplicitCommits(object):
 
     @futures.delegating
     def _commit_with_retries(self, offsets, metadata, seconds, done, is_automatic):
-        # type: (Dict[TP, int], Union[str, Dict[TP, str]], float, Optional[Set[TP]], bool) -> Any
+        # type: (Dict[TP, int], Union[str, Dict[TP, str], None], float, Optional[Set[TP]], bool) -> Any
         operation = "offset commit for group %s" % self._group.name
         began = clock.now()
         # Records that an iterator has already moved past were acknowledged before this request.
@@ -79,7 +79,9 @@ class ExplicitCommits(object):
                 results = (yield self._sender.send(offsets, metadata, numbers)) if offsets else {}
                 stored = [tp for tp in offsets if results[tp] is None and self._commits.stands(tp, tenures)]
                 for tp in stored:
-                    self.confirm({tp: offsets[tp]}, numbers[tp])
+                    confirmed = {tp: offsets[tp]}
+                    self._commits.confirm(confirmed, numbers[tp])
+                    self._group.assignment.batches.committed(confirmed)
                 if done is not None:
                     done.update(stored)
             finally:
@@ -91,9 +93,3 @@ class ExplicitCommits(object):
             pause = backoff_or_raise(self._group, operation, failed, attempt, began, seconds)
             attempt += 1
             yield self._sender.backoff.wait(failed[0], pause, began + seconds)
-
-    def confirm(self, offsets, number):
-        # type: (Dict[TP, int], int) -> None
-        """The explicit commit or transaction with this number has stored `offsets`."""
-        self._commits.confirm(offsets, number)
-        self._group.assignment.batches.committed(offsets)

@@ -7,7 +7,9 @@ from kiel.coordination.offsets import log
 from kiel.protocol.offset_commit import OffsetCommitRequest
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Set  # noqa: F401
+    from typing import Any, Callable, Collection, Optional, Set  # noqa: F401
+
+    from tornado.concurrent import Future  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
     from kiel.coordination.offsets.group_offsets import GroupOffsets  # noqa: F401
@@ -25,6 +27,23 @@ class FinalCommit(object):
         # type: (GroupContext, GroupOffsets) -> None
         self._group = group
         self._offsets = offsets
+
+    def commit(self, tps, owned, deadline, call_back):
+        # type: (Collection[TP], Set[TP], float, Callable[[], Optional[Future[Any]]]) -> Any
+        """Commit `tps`, and again after `call_back` unless that returns None. Return a list of those that failed.
+
+        `owned` are those of `tps` that the member still owns. close() may shorten `deadline`.
+        """
+        ownership = self._group.ownership
+        yield self.check_topics({topic for topic, _ in owned})
+        left = yield self.flush(tps, min(deadline, ownership.commits_end) - clock.now())
+        callback = call_back()
+        if callback is not None:
+            yield callback
+            left = yield self.flush(tps, min(deadline, ownership.commits_end) - clock.now())
+        if not left and self._group.client.closing:
+            yield self._offsets.refresh.before_close(owned, min(deadline, ownership.commits_end))
+        raise gen.Return(left)
 
     @gen.coroutine
     def check_topics(self, topics):

@@ -1,7 +1,7 @@
-"""Connects the components that commit and fetch a member's offsets."""
+"""Connects the components that commit and fetch a member's offsets. Other packages use only its operations."""
 
-from kiel.coordination.group_overrides import CommitOverride
 from kiel.coordination.offsets.automatic_commits import AutomaticCommits
+from kiel.coordination.offsets.commit_override import CommitOverride
 from kiel.coordination.offsets.commit_sender import CommitSender
 from kiel.coordination.offsets.commits import Commits
 from kiel.coordination.offsets.explicit_commits import ExplicitCommits
@@ -10,9 +10,16 @@ from kiel.coordination.offsets.offset_fetcher import OffsetFetcher
 from kiel.coordination.offsets.offset_metadata import OffsetMetadata
 from kiel.coordination.offsets.offset_recommit import OffsetRecommitter
 from kiel.coordination.offsets.offset_requests import OffsetRequests
+from kiel.coordination.offsets.start_commits import StartCommits
+from kiel.exc import DeadlineError
 
 if False:  # Python 2.7 has no typing module.
+    from typing import Collection, Dict, Iterable, Mapping, Optional, Set, Tuple, Union  # noqa: F401
+
     from kiel.coordination.group_context import GroupContext  # noqa: F401
+    from kiel.coordination.offsets import CommitGeneration  # noqa: F401
+    from kiel.coordination.offsets.commits import Committed  # noqa: F401
+    from kiel.type_aliases import TP  # noqa: F401
 
 
 class GroupOffsets(object):
@@ -20,6 +27,7 @@ class GroupOffsets(object):
 
     def __init__(self, group, in_zookeeper):
         # type: (GroupContext, bool) -> None
+        self._group = group
         self.are_in_zookeeper = in_zookeeper
         self.commits = Commits(group.client.auto_commit_interval_ms / 1000.0, group.tasks.backoff)
         self.metadata = OffsetMetadata(group)
@@ -31,3 +39,126 @@ class GroupOffsets(object):
         self.automatic = AutomaticCommits(group, self)
         self.explicit = ExplicitCommits(group, self)
         self.final = FinalCommit(group, self)
+        self.start_commits = StartCommits(group, self)
+
+        # An operation that one component performs alone is its bound method, which costs no further call.
+
+        # Ownership of partitions
+        self.hold = self.commits.hold
+        self.tenures = self.commits.tenures
+        self.stands = self.commits.stands
+        # The state of their commits
+        self.uncommitted = self.commits.uncommitted
+        self.is_pending = self.commits.is_left
+        self.is_committing = self.explicit.running
+        self.refusal = self.commits.refusal
+        self.has_committed = self.commits.has_committed
+        self.stored = self.commits.stored
+        # Requests
+        self.fetch = self.fetcher.fetch
+        self.fetch_once = self.fetcher.fetch_once
+        self.commit = self.explicit.commit
+        self.flush = self.final.flush
+        self.commit_revoked = self.final.commit
+        self.keep_from_expiring = self.refresh.run
+        self.await_commits = self.final.await_manual_commits
+        # Start positions
+        self.commit_start = self.start_commits.commit
+        self.commit_starts_manually = self.start_commits.commit_manually
+        self.commit_remaining_starts = self.start_commits.commit_remaining
+        self.uncommitted_starts = self.start_commits.uncommitted
+        self.exclude_unreadable = self.start_commits.exclude_unreadable
+        # Commit metadata and transactions
+        self.tagged = self.metadata.tagged
+        self.without_start_tags = self.metadata.without_start_tags
+        self.end_transaction = self.refresh.end_transaction
+        # The consumer's methods and attributes that a subclass overrides or reads
+        self.is_override_running = self.step.is_running
+        self.is_override_caller = self.step.is_caller
+        self.to_commit = self.step.offsets
+        self.positions = self.step.positions
+        self.read_commit = self.requests.read_commit
+        self.read_fetch = self.requests.read_fetch
+        self.send_when_connected = self.sender.send_when_connected
+
+    def resume(self, tp, committed):
+        # type: (TP, Committed) -> None
+        """Start a partition at its fetched commit."""
+        self.refresh.found(tp, committed.offset)
+        self.commits.note_stored(tp, committed)
+        self._group.stranded_retries.note_commit(committed.metadata)
+        self._group.assignment.start_at(tp, committed.offset, committed.leader_epoch)
+        self.metadata.inherit_fingerprint(tp, committed)
+
+    def reset(self, tps):
+        # type: (Iterable[TP]) -> None
+        """Discard the commit state of those of `tps` that are still held."""
+        self.commits.hold_anew([tp for tp in tps if self.commits.holds(tp)])
+
+    def release(self, tps):
+        # type: (Collection[TP]) -> Dict[TP, int]
+        """Stop committing these partitions. Return the offsets of those whose latest commit has succeeded."""
+        committed = self.commits.committed(tps)
+        self.commits.drop(tps)
+        self.refresh.forget(tps)
+        return committed
+
+    def acknowledge(self, topic, offsets):
+        # type: (str, Mapping[int, int]) -> None
+        """Have {partition: offset} committed automatically when that is due."""
+        # process() acknowledges records when it takes them, before they are handled.
+        if self._group.assignment.processor is None:
+            for partition, offset in offsets.items():
+                self.commits.acknowledge((topic, partition), offset)
+            self.automatic.wake()
+
+    def has_unstored(self):
+        # type: () -> bool
+        """Whether an automatic commit is in flight or pending."""
+        return bool(self.commits.in_flight() or (self._group.autocommits and self.commits.has_pending()))
+
+    @property
+    def refused_metadata_length(self):
+        # type: () -> Optional[int]
+        """The length of the shortest commit metadata that a broker has refused as too large."""
+        return self.metadata.shortest_refused
+
+    # -- transactions
+
+    def prepare_transaction(self, offsets, metadata):
+        # type: (Mapping[TP, int], Union[str, Dict[TP, str], None]) -> Tuple[Dict[TP, Committed], int]
+        """Return the commits for TxnOffsetCommit, and their number in the order of this member's commits."""
+        return self.metadata.attach(offsets, metadata), self.commits.number()
+
+    def begin_transaction(self, tps):
+        # type: (Set[TP]) -> None
+        """Suspend recommits until ``end_transaction``. Raise DeadlineError while one of kiel's commits is in flight.
+
+        Kafka keeps the commit that it received last, so that one could replace the transaction's offset.
+        """
+        if not self.refresh.begin_transaction(tps):
+            raise DeadlineError("group %s: a recommit (offset_refresh_ms) is still in flight" % self._group.name)
+        if self.explicit.running(self.commits.urgent() & tps):
+            raise DeadlineError("group %s: the commit of a start position is still in flight" % self._group.name)
+
+    def transaction_refused(self, generation, error):
+        # type: (Optional[CommitGeneration], Exception) -> None
+        """Report the coordinator's rejection of the offsets to the member, whose membership it may affect."""
+        self.requests.notify_member(self._group.member.coordinator_id, generation, [error])
+
+    def transaction_committed(self, commits, number=None, stale=(), sought=()):
+        # type: (Mapping[TP, Committed], Optional[int], Collection[TP], Iterable[Tuple[TP, int]]) -> None
+        """A transaction has stored `commits`. Without a `number`, they are this member's newest.
+
+        The tenure of the `stale` partitions has ended meanwhile. `sought` has the earlier offsets to which the
+        application has moved partitions: a seek back to the previous committed offset needed no commit until now.
+        """
+        current = {}
+        for tp, committed in commits.items():
+            self.refresh.note(tp, committed.offset)
+            if tp not in stale:
+                self.commits.note_stored(tp, committed)
+                current[tp] = committed.offset
+        self.commits.confirm(current, number or self.commits.number())
+        for tp, offset in sought:
+            self.commits.acknowledge(tp, offset)

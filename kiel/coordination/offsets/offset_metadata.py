@@ -31,8 +31,10 @@ class OffsetMetadata(object):
         return six.u("committed by %s") % self._group.client.name
 
     def attach(self, offsets, metadata):
-        # type: (Mapping[TP, int], Union[str, Dict[TP, str]]) -> Dict[TP, Committed]
-        """Return the commits of `offsets`, with the leader epochs that are known."""
+        # type: (Mapping[TP, int], Union[str, Dict[TP, str], None]) -> Dict[TP, Committed]
+        """Return the commits of `offsets`, with the leader epochs that are known. None is the default metadata."""
+        if metadata is None:
+            metadata = self.default
         epoch_before = self._group.assignment.epoch_before
         texts = metadata if isinstance(metadata, dict) else self._by_partition(offsets, metadata)
         return {tp: Committed(offset, epoch_before(tp, offset), texts[tp]) for tp, offset in offsets.items()}
@@ -44,9 +46,16 @@ class OffsetMetadata(object):
             return dict.fromkeys(offsets, metadata)
         limit = (self.shortest_refused or float("inf")) - 1
         texts = {topic: self._group.starts.tagged(topic, metadata, limit) for topic in {tp[0] for tp in offsets}}
-        return {tp: self.with_fingerprint(tp, offsets[tp], metadata, limit) or texts[tp[0]] for tp in offsets}
+        return {tp: self._with_fingerprint(tp, offsets[tp], metadata, limit) or texts[tp[0]] for tp in offsets}
 
-    def with_fingerprint(self, tp, offset, metadata, max_characters):
+    def tagged(self, tp, offset, metadata, max_characters):
+        # type: (TP, int, str, float) -> str
+        """Return the metadata of process(), or the default if that is empty, with the tags that fit."""
+        metadata = metadata or self.default
+        text = self._with_fingerprint(tp, offset, metadata, max_characters)
+        return text or self._group.starts.tagged(tp[0], metadata, max_characters)
+
+    def _with_fingerprint(self, tp, offset, metadata, max_characters):
         # type: (TP, int, str, float) -> Optional[str]
         """Return kiel's own metadata with all tags, or None if the partition has no Fingerprint or they do not fit."""
         reader = self._group.assignment.reader(tp)

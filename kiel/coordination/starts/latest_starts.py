@@ -15,7 +15,6 @@ from kiel.consuming import new_partition_offsets
 from kiel.coordination.offsets.commits import is_passing
 from kiel.coordination.partition_lists import describe
 from kiel.coordination.starts import old_partitions, skipped_records
-from kiel.coordination.starts.ignored_offsets import IgnoredOffsets
 from kiel.coordination.starts.latest_policy import LatestPolicy
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
@@ -46,7 +45,7 @@ class LatestStarts(object):
         self._assignment = group.assignment
         self._starts = starts
         self.policy = LatestPolicy(group)
-        self.ignored_offsets = IgnoredOffsets(group, zookeeper_offsets)
+        self.ignored_offsets = skipped_records.IgnoredOffsets(group, zookeeper_offsets)
         self._resets = {}  # type: Dict[TP, _Reset]
         self._resumes = {}  # type: Dict[TP, int]  # where a partition without any commit resumes, until it moves
         self._revoked = set()  # type: Set[TP]  # those without a commit that the current rebalance has revoked
@@ -200,7 +199,7 @@ class LatestStarts(object):
         rewinds = {}
         for tp in tps:
             start = self._starts.chosen(tp)
-            if start is None or self._resumes.get(tp) == start or self._group.offsets.commits.has_committed(tp):
+            if start is None or self._resumes.get(tp) == start or self._group.offsets.has_committed(tp):
                 continue
             self._resumes[tp] = start
             reader = self._assignment.reader(tp)

@@ -1,31 +1,28 @@
-"""Chooses where a group member's partitions start, and has that choice committed.
+"""Chooses where a group member's partitions start. ``offsets/start_commits.py`` commits that choice.
 
 A partition starts at its committed offset. Without one, the EarliestPolicy decides, or LatestStarts does.
 """
 
 import collections
-import logging
 
 from tornado import gen
 
-from kiel import escaping, futures
+from kiel import futures
 from kiel.consuming import retriable_errors
 from kiel.consuming.offsets import RESETS
 from kiel.coordination.offsets import commit_tags
 from kiel.coordination.offsets.commits import Committed, is_passing
-from kiel.coordination.partition_lists import PARTITIONS_PER_REQUEST, chunks, describe, sort
+from kiel.coordination.partition_lists import PARTITIONS_PER_REQUEST, chunks, sort
 from kiel.coordination.starts import group_start
 from kiel.coordination.starts.earliest_policy import EarliestPolicy
 from kiel.coordination.starts.latest_starts import LatestStarts
 from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets
-from kiel.exc import BrokerError, KielError, NoOffsetsError, UnknownTopicError
+from kiel.exc import KielError, NoOffsetsError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Iterable, Iterator, List, Optional, Set, Union  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
+    from typing import Any, Dict, Iterable, Iterator, List, Optional, Set, Union  # noqa: F401
 
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.coordination.group_context import GroupContext  # noqa: F401
@@ -33,11 +30,6 @@ if False:  # Python 2.7 has no typing module.
     from kiel.type_aliases import TP  # noqa: F401
 
     Tenures = Dict[TP, int]
-
-log = escaping.logger(__name__)
-
-# How long commit_offsets() waits for each request about start positions
-MANUAL_COMMIT_SECONDS = 0.5
 
 # The longest backoff between lookups, and the one after a non-retriable error
 RETRY_SECONDS = 1.0
@@ -59,12 +51,10 @@ class StartPositions(object):
         self._consumer = group.client
         self._assignment = group.assignment
         self._offsets = group.offsets
-        self._commits = group.offsets.commits
         self._zookeeper_offsets = ZookeeperOffsets(group)
         self._earliest = EarliestPolicy(group, self._zookeeper_offsets)
         self.latest = LatestStarts(group, self, self._zookeeper_offsets)
         self._choices = {}  # type: Dict[TP, _Choice]  # for partitions that had no committed offset when last assigned
-        self._probe = futures.resolved(None)  # the latest offset fetch of commit_manually()
         self._looking_up = set()  # type: Set[PartitionReader]
         self._provisional = set()  # type: Set[TP]  # at the beginning until their topic is in use
 
@@ -84,14 +74,14 @@ class StartPositions(object):
         """Position those of these readers that have no position, in the background."""
         added = set(readers) - self._looking_up
         self._looking_up |= added
-        finding = self._find(self._commits.tenures([(each.topic, each.partition) for each in added]))
+        finding = self._find(self._offsets.tenures([(each.topic, each.partition) for each in added]))
         finding.add_done_callback(lambda _: self._looking_up.difference_update(added))
         self._group.tasks.spawn(finding)
 
     def unpositioned(self, tps, tenures):
         # type: (Iterable[TP], Tenures) -> List[TP]
         """Return those of `tps` that need a position, and that this member has owned throughout `tenures`."""
-        return [tp for tp in tps if self._commits.stands(tp, tenures) and self._assignment.needs_position(tp)]
+        return [tp for tp in tps if self._offsets.stands(tp, tenures) and self._assignment.needs_position(tp)]
 
     @gen.coroutine
     def _find(self, tenures):
@@ -130,7 +120,7 @@ class StartPositions(object):
         """Try once to position `tps`. Add those with a non-retriable error to `failed`."""
         if not tps:
             return
-        fetched = yield self._offsets.fetcher.fetch_once(tps, for_start=True)
+        fetched = yield self._offsets.fetch_once(tps, for_start=True)
         yield futures.in_slices(self._resume(tps, fetched, tenures, failed))
         uncommitted = [tp for tp in tps if fetched[tp] is None]
         policy = self._consumer.auto_offset_reset
@@ -153,11 +143,7 @@ class StartPositions(object):
                 self._choices.setdefault(tp, _UNCHOSEN)
             elif isinstance(result, Committed):
                 self._choices.pop(tp, None)
-                self._offsets.refresh.found(tp, result.offset)
-                self._commits.note_stored(tp, result)
-                self._group.stranded_retries.note_commit(result.metadata)
-                self._assignment.start_at(tp, result.offset, result.leader_epoch)
-                self._offsets.metadata.inherit_fingerprint(tp, result)
+                self._offsets.resume(tp, result)
                 self._earliest.note_commit(tp[0], result.metadata)
                 self._zookeeper_offsets.note_commit(tp)
                 self.latest.note_commit(tp, result.offset)
@@ -232,7 +218,7 @@ class StartPositions(object):
             self._provisional.discard(tp)
             if reader is None or tp not in self._choices:
                 continue
-            if self._commits.has_committed(tp):
+            if self._offsets.has_committed(tp):
                 del self._choices[tp]
                 self._zookeeper_offsets.note_commit(tp)
             else:
@@ -257,14 +243,14 @@ class StartPositions(object):
             self._choices[tp] = _UNCHOSEN
             self._assignment.assigned_reader(tp).seek_by(None)
         if restarted:
-            self._group.tasks.spawn(self._find(self._commits.tenures(restarted)))
+            self._group.tasks.spawn(self._find(self._offsets.tenures(restarted)))
 
     def store(self, tps):
         # type: (Iterable[TP]) -> None
         """Commit the starts of these assigned partitions, as far as they are known and not committed."""
         for tp in tps:
             offset = self.chosen(tp)
-            if offset is None or self._commits.is_left(tp) or self._commits.has_committed(tp):
+            if offset is None or self._offsets.is_pending(tp) or self._offsets.has_committed(tp):
                 continue
             reader = self._assignment.assigned_reader(tp)
             if reader.position == offset and not reader.progress.is_starting:
@@ -277,32 +263,19 @@ class StartPositions(object):
         """A lookup of `timestamp` has moved a partition to `offset`. `timestamp` is None for an out-of-range reset."""
         # The application may have committed during the first lookup, and the start must not replace that offset.
         is_first = timestamp is not None and tp in self._choices and self._choices[tp].offset is None
-        is_superseded = is_first and self._has_explicit_commit(tp)
+        is_superseded = is_first and (self._offsets.has_committed(tp) or self._offsets.is_committing([tp]))
         if tp in self._choices or not self._group.used.includes(tp[0]):
             self._choices[tp] = _Choice(offset, self._consumer.cluster.topic_ids.get(tp[0]))
         self.latest.started(tp, offset, timestamp)
-        if timestamp is None:
-            # The application may have committed part of its unacknowledged batch.
-            committed = self._commits.committed([tp]).get(tp, 0)
-            offset = min(offset, max(committed, self._assignment.committable_after_reset(tp, offset)))
         if self._group.used.stores_start(tp[0]) and not is_superseded:
             self._commit_start(tp, offset, timestamp)
 
-    def _has_explicit_commit(self, tp):
-        # type: (TP) -> bool
-        return self._commits.has_committed(tp) or bool(self._offsets.explicit.running([tp]))
-
     def _commit_start(self, tp, offset, timestamp):
         # type: (TP, int, Optional[int]) -> None
-        is_first = timestamp is not None and tp in self._choices and not self._commits.has_committed(tp)
-        if is_first and self._consumer.auto_offset_reset != "earliest":
+        is_first = tp in self._choices and not self._offsets.has_committed(tp)
+        if is_first and timestamp is not None and self._consumer.auto_offset_reset != "earliest":
             self.latest.ignored_offsets.check(tp, offset)
-        if self._group.autocommits:
-            self._commits.acknowledge(tp, offset)
-            self._offsets.automatic.commit_now(tp)
-        elif tp in self._choices and not self._commits.has_committed(tp):
-            # process() or commit_offsets() commits it: a separate commit could undo a later transaction.
-            self._commits.set_urgent([tp], True)
+        self._offsets.commit_start(tp, offset, is_first, is_reset=timestamp is None)
 
     def chosen(self, tp):
         # type: (TP) -> Optional[int]
@@ -311,96 +284,6 @@ class StartPositions(object):
         if choice is None or choice.topic_id not in (None, self._consumer.cluster.topic_ids.get(tp[0])):
             return None
         return choice.offset
-
-    def commit_remaining(self):
-        # type: () -> None
-        """With autocommit, commit the start positions that an ended process() has left."""
-        if not self._group.autocommits or self._consumer.closing:
-            return
-        for tp in sort(self._commits.urgent()):
-            offset = self.chosen(tp)
-            if not (offset is None or self._commits.is_left(tp) or self._commits.has_committed(tp)):
-                self.started(tp, offset, LATEST)
-
-    def _awaiting_manual_commit(self):
-        # type: () -> Dict[TP, int]
-        """Return the start positions that ``commit_offsets()`` stores in addition to the acknowledged offsets."""
-        if self._consumer.auto_offset_reset == "none":
-            return {}
-        starts = {}
-        for tp in self._commits.urgent():
-            reader = self._assignment.reader(tp)
-            if reader is None or not reader.is_in_use or tp[0] not in self._consumer.cluster.topics:
-                continue
-            offset = self.chosen(tp)
-            is_in_flight = self._offsets.refresh.is_in_transaction(tp) or self._offsets.explicit.running([tp])
-            if offset is not None and not is_in_flight:
-                starts[tp] = offset
-        return starts
-
-    @gen.coroutine
-    def commit_manually(self, metadata):
-        # type: (str) -> Any
-        """Commit those positions. The application's own commit neither fails nor waits long for that.
-
-        It first fetches their offsets, because another client may have set one. That also spares an unresponsive
-        coordinator the commit, for which a revocation would wait.
-        """
-        tps = list(self._awaiting_manual_commit()) if self._probe.done() else []
-        if not tps:
-            return
-        self._probe = self._offsets.fetcher.fetch_once(tps, skips_overrides=True)
-        # It continues in the background if a response is late.
-        attempt = self._attempt_manual_commit(self._probe, metadata)
-        self._group.tasks.spawn(attempt)
-        try:
-            yield futures.within(MANUAL_COMMIT_SECONDS, self._probe)
-            yield futures.within(MANUAL_COMMIT_SECONDS, attempt)
-        except gen.TimeoutError:
-            log.info("group %s: the coordinator is slow, so start positions are not committed yet", self._group.name)
-
-    @gen.coroutine
-    def _attempt_manual_commit(self, probe, metadata):
-        # type: (Future[Fetched], str) -> Any
-        stored = yield probe
-        self._commits.set_urgent([tp for tp in stored if isinstance(stored[tp], Committed)], False)
-        missing = {tp for tp in stored if stored[tp] is None}
-        starts = {tp: offset for tp, offset in self._awaiting_manual_commit().items() if tp in missing}
-        if not starts:
-            return
-        try:
-            # An automatic commit never replaces one that the application has requested.
-            yield self._offsets.explicit.commit(starts, metadata, MANUAL_COMMIT_SECONDS, is_automatic=True)
-        except KielError as error:
-            failed = self._commits.urgent().intersection(starts)
-            level = logging.INFO
-            if isinstance(error, BrokerError) and not isinstance(error, UnknownTopicError):
-                # The broker would refuse every later commit too.
-                self._commits.set_urgent(failed, False)
-                level = logging.WARNING
-            if failed:
-                text = "group %s: could not commit the start position of %s; a new owner may start elsewhere: %s"
-                log.log(level, text, self._group.name, describe(failed), error)
-
-    def uncommitted(self):
-        # type: () -> Iterator[TP]
-        """Yield the partitions whose start position kiel has yet to commit. A consumer is not ready with any."""
-        gone = self._assignment.fetcher.gone
-        return (tp for tp in self._commits.urgent() if tp[0] not in gone and self._will_commit(tp))
-
-    def _will_commit(self, tp):
-        # type: (TP) -> bool
-        if self._group.is_processing:
-            return True
-        if self._commits.refusal(tp) is not None:
-            # A pattern may match a topic that was never meant for this group.
-            return not self._group.subscription.is_open
-        return bool(self._consumer.autocommit and self._commits.is_left(tp))
-
-    def exclude_unreadable(self, topics):
-        # type: (Collection[str]) -> None
-        """process() continues without these topics, so readiness must not wait for their commits."""
-        self._commits.set_urgent([tp for tp in self._commits.urgent() if tp[0] in topics], False)
 
     def tagged(self, topic, metadata, max_characters):
         # type: (str, str, float) -> str

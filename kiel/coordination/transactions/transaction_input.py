@@ -92,7 +92,7 @@ class TransactionInput(object):
         generation = member.commit_generation
         if generation is None:
             raise DeadlineError("group %s: cannot confirm that this member still owns its partitions" % self.group_name)
-        gone = {tp for tp in self._required if not self._group.offsets.commits.stands(tp, self._tenures)}
+        gone = {tp for tp in self._required if not self._group.offsets.stands(tp, self._tenures)}
         if gone:
             raise CommitFailedError(self._group.name, gone)
         # Without topic ids in the request, a retry could succeed for a recreated topic before the consumer sees it.
@@ -100,11 +100,7 @@ class TransactionInput(object):
             error = self._consumer.cluster.topic_errors.get(topic)
             if isinstance(error, UnknownTopicError):
                 raise reset_traceback(error)
-        if not self._group.offsets.refresh.begin_transaction(self._offered):
-            raise DeadlineError("group %s: a recommit (offset_refresh_ms) is still in flight" % self.group_name)
-        # Kafka keeps the commit that it received last, so a start position could replace the transaction's offset.
-        if self._group.offsets.explicit.running(self._group.offsets.commits.urgent() & self._offered):
-            raise DeadlineError("group %s: the commit of a start position is still in flight" % self.group_name)
+        self._group.offsets.begin_transaction(self._offered)
         self._generation = generation
         is_manual = self._group.manual_partitions is not None
         return GroupMetadata(generation.number, member.member_id, member.instance_id, self._topic_ids, is_manual)
@@ -160,7 +156,7 @@ class TransactionInput(object):
         self._loops.acknowledge(self._claimed)
         for topic in self._claimed.difference(self._assignment.loops):
             self._consumer.acknowledge(topic)
-        pending = self._group.offsets.commits.uncommitted()
+        pending = self._group.offsets.uncommitted()
         topics = {topic for topic, _ in pending}
         # Otherwise a batch that another task has acknowledged is finished, and that task may never commit it.
         if self._topics is not None:
@@ -207,24 +203,20 @@ class TransactionInput(object):
     def prepare_commit(self, offsets, metadata):
         # type: (Dict[TP, int], Union[str, Dict[TP, str], None]) -> Dict[TP, Committed]
         """Return {tp: Committed} to send. `metadata` is a string or {tp: string}."""
-        group_offsets = self._group.offsets
-        self._number = group_offsets.commits.number()
         self._required = set(offsets).union(self._needed)
-        self._tenures = group_offsets.commits.tenures(self._required)
+        self._tenures = self._group.offsets.tenures(self._required)
         ids = self._consumer.cluster.current_ids
         self._topic_ids.update((topic, ids[topic]) for topic, _ in offsets if topic in ids)
-        text = group_offsets.metadata.default if metadata is None else metadata
         self._has_default_metadata = metadata is None
         self._accepted.update(self._commits)
-        self._commits = group_offsets.metadata.attach(offsets, text)
+        self._commits, self._number = self._group.offsets.prepare_transaction(offsets, metadata)
         self._offered.update(offsets)
         return self._commits
 
     def refused(self, error):
         # type: (Exception) -> None
-        """Report the coordinator's rejection of the offsets to the member, whose membership it may affect."""
-        member = self._group.member
-        self._group.offsets.requests.notify_member(member.coordinator_id, self._generation, [error])
+        """The coordinator has rejected the offsets."""
+        self._group.offsets.transaction_refused(self._generation, error)
 
     def may_retry(self, error):
         # type: (Exception) -> bool
@@ -233,7 +225,7 @@ class TransactionInput(object):
         A retry is safe because ``committer`` checks that the member has owned the partitions throughout.
         """
         if getattr(error, "name", None) == "OFFSET_METADATA_TOO_LARGE" and self._has_default_metadata:
-            shorter = self._group.offsets.metadata.without_start_tags(self._commits)  # type: Dict[TP, Committed]
+            shorter = self._group.offsets.without_start_tags(self._commits)  # type: Dict[TP, Committed]
             is_changed = shorter != self._commits
             # Each attempt builds its request from this dict.
             self._commits.update(shorter)
@@ -253,17 +245,12 @@ class TransactionInput(object):
         ids = self._consumer.cluster.current_ids
         recreated = {topic for topic, sent_id in self._topic_ids.items() if ids.get(topic, sent_id) != sent_id}
         self._accepted.update(self._commits)
-        for tp, committed in self._accepted.items():
-            if tp[0] not in recreated:
-                self._group.offsets.commits.note_stored(tp, committed)
         offsets = {tp: offset for tp, offset in self.sent.items() if tp[0] not in recreated}
+        commits = {tp: self._accepted[tp]._replace(offset=offset) for tp, offset in offsets.items()}
+        sought = [(tp, self._assignment.sought[tp]) for tp in offsets if self._is_sought_before(tp, offsets[tp])]
+        self._group.offsets.transaction_committed(commits, self._number, sought=sought)
         if offsets:
-            self._group.offsets.explicit.confirm(offsets, self._number)
-        for tp, offset in offsets.items():
-            self._group.offsets.refresh.note(tp, offset)
-            if self._is_sought_before(tp, offset):
-                # A seek back to the previous committed offset needed no commit until now.
-                self._group.offsets.commits.acknowledge(tp, self._assignment.sought[tp])
+            self._assignment.batches.committed(offsets)
         for tp in self._assignment.batches.revoked.intersection(offsets):
             self._assignment.skip_committed(tp, offsets[tp])
         self._end()
@@ -330,7 +317,7 @@ class TransactionInput(object):
     def _end(self):
         # type: () -> Optional[DeliveredOffsets]
         self.seal()
-        self._group.offsets.refresh.end_transaction(self._offered)
+        self._group.offsets.end_transaction(self._offered)
         self._offered = set()
         taken = self._taken
         self._taken = None

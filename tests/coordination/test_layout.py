@@ -1,0 +1,93 @@
+"""The packages of kiel/coordination/ stay apart. tests/test_house.py checks kiel's top-level packages."""
+
+import ast
+import io
+import os
+import re
+
+import pytest
+
+import kiel
+
+ROOT = os.path.dirname(os.path.abspath(kiel.__file__))
+COORDINATION = os.path.join(ROOT, "coordination")
+
+# A package may import only those that follow it.
+PACKAGES = ["zookeeper_groups", "members", "transactions", "standalone", "skips", "starts", "offsets"]
+
+# The modules directly in coordination/ that a package may import. They import no package.
+SHARED_MODULES = {"error_pacing", "partition_lists", "subscription"}
+
+
+def read(path):
+    with io.open(path, encoding="utf-8") as source:
+        return source.read()
+
+
+def parse(path):
+    with open(path, "rb") as source:
+        return ast.parse(source.read())
+
+
+def sources(folder):
+    return [os.path.join(each, name) for each, _, names in os.walk(folder) for name in names if name.endswith(".py")]
+
+
+def runtime_imports(node):
+    """Yield the entries of coordination/ that a module imports, except under ``if False:``."""
+    names = []
+    if isinstance(node, ast.Import):
+        names = [alias.name for alias in node.names]
+    elif isinstance(node, ast.ImportFrom):
+        names = ["%s.%s" % (node.module, alias.name) for alias in node.names]
+    elif isinstance(node, ast.If) and ast.dump(node.test) == ast.dump(ast.parse("False").body[0].value):
+        return
+    for name in names:
+        if name.startswith("kiel.coordination."):
+            yield name.split(".")[2]
+    for child in ast.iter_child_nodes(node):
+        for name in runtime_imports(child):
+            yield name
+
+
+def test_coordination_has_at_most_20_entries():
+    entries = [name for name in os.listdir(COORDINATION) if name != "__pycache__" and not name.endswith(".pyc")]
+    assert len(entries) <= 20
+
+
+def test_every_package_is_ordered_and_has_a_docstring():
+    found = [name for name in os.listdir(COORDINATION) if sources(os.path.join(COORDINATION, name))]
+    assert sorted(found) == sorted(PACKAGES)
+    for package in found:
+        assert ast.get_docstring(parse(os.path.join(COORDINATION, package, "__init__.py"))), package
+
+
+@pytest.mark.parametrize("package", PACKAGES)
+def test_package_imports_only_later_packages_and_shared_modules(package):
+    allowed = SHARED_MODULES.union(PACKAGES[PACKAGES.index(package) :])
+    for path in sources(os.path.join(COORDINATION, package)):
+        assert set(runtime_imports(parse(path))) <= allowed, path
+
+
+def test_shared_modules_import_no_package():
+    for name in SHARED_MODULES:
+        assert set(runtime_imports(parse(os.path.join(COORDINATION, name + ".py")))) <= SHARED_MODULES, name
+
+
+def test_imports_for_type_comments_are_ignored():
+    source = "from kiel.coordination import starts\nif False:\n    import kiel.coordination.skips\n"
+    source += "def f():\n    from kiel.coordination.offsets.commits import Commits\n"
+    assert list(runtime_imports(ast.parse(source))) == ["starts", "offsets"]
+
+
+def test_only_offsets_uses_the_components_of_group_offsets():
+    package = os.path.join(COORDINATION, "offsets")
+    components = re.findall(r"self\.(\w+) = [A-Z]\w+\(", read(os.path.join(package, "group_offsets.py")))
+    assert {"commits", "sender", "step"} < set(components)
+    # Python 2.7 cannot parse every module, so this relies on the usual names of a GroupOffsets.
+    use = re.compile(r"(?:\b_?|group_)offsets\.(?:%s)\b" % "|".join(components))
+    found = []
+    for path in sorted(set(sources(ROOT)) - set(sources(package))):
+        lines = [line for line in read(path).splitlines() if not line.lstrip().startswith("from kiel.")]
+        found += ["%s: %s" % (path, line.strip()) for line in lines if use.search(line)]
+    assert found == []
