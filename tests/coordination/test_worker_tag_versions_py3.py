@@ -15,7 +15,10 @@ pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 WORKER = """
 import asyncio, json, sys
 import kiel
-from kiel.coordination.starts import group_start
+try:
+    from kiel.coordination.starts import group_start
+except ImportError:  # the earlier version
+    from kiel.coordination import group_start
 
 async def main(brokers, uses_process, values, stuck):
     handled = []
