@@ -12,7 +12,7 @@ import tempfile
 import pytest
 
 from tests.docs import blocks
-from tests.docs.test_processing_service_py3 import SERVICE
+from tests.docs.processing_service import SERVICE
 from tests.docs.web_application import WebApplication
 from tests.support import needs
 from tests.support.waiting import until
