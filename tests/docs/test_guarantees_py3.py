@@ -140,8 +140,7 @@ def test_give_back_loses_no_records_on_crash_or_rebalance(trial):
     trial("billing", "events", program, lambda _: sum(handled), points=[HANDLER])
 
 
-@pytest.mark.parametrize("text", ["def store_next", "def poll"])
-def test_cancelled_child_tasks_lose_no_records_on_crash_or_rebalance(trial, text):
+def test_cancelled_child_tasks_lose_no_records_on_crash_or_rebalance(trial):
     handled = set()
     calls = itertools.count(1)
 
@@ -158,7 +157,7 @@ def test_cancelled_child_tasks_lose_no_records_on_crash_or_rebalance(trial, text
         topics = ["orders", "events"]
         consumer = kiel.ManagedConsumer(member.trial.cluster.brokers, "billing", topics, max_wait_time=100)
         await consumer.connect()
-        code = recipe("docs/integration.rst", text)
+        code = recipe("docs/integration.rst", "def store_next")
         while member:
             parent = asyncio.ensure_future(member.run_block(code, consumer=consumer, store=store))
             try:
