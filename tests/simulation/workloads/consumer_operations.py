@@ -99,8 +99,7 @@ class ConsumerOperation(Operation):
 
     def _rewind_running_partitions(self, consumer, old, new):
         """A mistake: kiel must not apply these offsets."""
-        for tp in sorted(set(new) - set(consumer.starting_partitions)):
-            yield tp, 0
+        return dict.fromkeys(sorted(set(new) - set(consumer.starting_partitions)), 0)
 
     async def serve(self, process):
         consumer = await connect_consumer(
