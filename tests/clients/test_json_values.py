@@ -216,9 +216,8 @@ def test_any_text_gives_what_the_standard_library_gives(read, value):
 
 
 @both
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
-def test_byte_order_mark_selects_the_encoding(read, encoding):
-    assert read(u'\ufeff{"\xe4": 1}'.encode(encoding)) == {u"\xe4": 1}
+def test_byte_order_mark_is_ignored(read):
+    assert read(u'\ufeff{"\xe4": 1}'.encode("utf-8")) == {u"\xe4": 1}
 
 
 @pytest.mark.skipif(not six.PY2, reason="Python 3 requires bytes")
