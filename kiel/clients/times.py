@@ -17,7 +17,7 @@ def is_time(value):
     return isinstance(value, (datetime.datetime, datetime.timedelta)) and value == value
 
 
-def milliseconds(value, what="a timestamp"):
+def milliseconds(value):
     """A datetime in milliseconds; a number is in milliseconds already, and loses its fraction.
 
     What was before 1970 counts as the beginning of 1970: no record is older, and Kafka takes negative numbers
@@ -33,16 +33,13 @@ def milliseconds(value, what="a timestamp"):
     if isinstance(value, numbers.Real) and not isinstance(value, bool) and 0 <= value < 2 ** 63:
         _check_unit(int(value))
         return int(value)
-    raise ConfigurationError("%s must be a datetime or milliseconds since 1970, not %s" % (what, describe(value)))
+    raise ConfigurationError("a timestamp must be a datetime or milliseconds since 1970, not %s" % describe(value))
 
 
 def _check_unit(number):
     """Warn about a number that is a date from 1973 on in another unit, and implausible in milliseconds."""
     if 10 ** 8 <= number < 10 ** 10:
-        text = (
-            "timestamp %d looks like seconds, but Kafka uses milliseconds: it means a date in 1970, and retention may "
-            "delete such a record within minutes; multiply it by 1000, or pass a datetime"
-        )
+        text = "timestamp %d looks like seconds, but Kafka uses milliseconds; multiply it by 1000, or pass a datetime"
         warn_of_mistake(log, text, number)
     elif 10 ** 14 <= number < 2 ** 62:  # A larger number stands for "never".
         text = "timestamp %d looks like microseconds or nanoseconds; convert it to milliseconds, or pass a datetime"

@@ -108,7 +108,7 @@ def extension_names(mechanism):
 
 def proxy_use(mechanism):
     # type: (object) -> Optional[str]
-    """Return how the latest token request of `mechanism` used or bypassed a proxy, or None if none applied."""
+    """Return which proxy the token requests of `mechanism` use, or None."""
     return describe_proxy(mechanism._token_provider) if isinstance(mechanism, OAuthBearer) else None  # noqa: SLF001
 
 
