@@ -11,7 +11,6 @@ the first record with a timestamp after the consumer started.
   beginning: an application can skip old records but cannot recover lost ones.
 """
 
-import functools
 import time
 
 from tornado import gen
@@ -24,14 +23,10 @@ from kiel.protocol.list_offsets import EARLIEST, LATEST
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Collection, Dict, Set, Union  # noqa: F401
 
-    from tornado.concurrent import Future  # noqa: F401
-
     from kiel.consuming.assignment import Assignment  # noqa: F401
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.consuming.offsets import OffsetAndTimestamp  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
-
-    ListOffsets = Callable[[Dict[TP, int]], Future[Dict[TP, Union[OffsetAndTimestamp, KielError]]]]
 
 CLOCK_SKEW_MS = 5000
 
@@ -53,7 +48,7 @@ def begin(client, assignment, tps, since, unpositioned):
     ``unpositioned()`` returns the tps that still need a position after the lookup.
     """
     has_failed = False
-    found = yield look_up(functools.partial(ask_leaders, client), tps, since)
+    found = yield look_up(client, tps, since)
     for tp in sorted(unpositioned().intersection(found)):
         result = found[tp]
         if result == EARLIEST:
@@ -68,20 +63,19 @@ def begin(client, assignment, tps, since, unpositioned):
 
 
 @gen.coroutine
-def look_up(list_offsets, tps, since, fallback=EARLIEST):
-    # type: (ListOffsets, Collection[TP], int, int) -> Any
+def look_up(client, tps, since, fallback=EARLIEST):
+    # type: (Consumer, Collection[TP], int, int) -> Any
     """Return {tp: first offset since `since`, else the end offset; EARLIEST if undetermined; or a KielError}.
 
-    ``list_offsets`` maps {tp: timestamp} to a Future of {tp: OffsetAndTimestamp or KielError}. If `fallback` is
-    LATEST, an undetermined partition gets its end offset too.
+    If `fallback` is LATEST, an undetermined partition gets its end offset too.
     """
     # Get the end offsets first, so that records written during the other lookups are not skipped.
-    ends = yield offsets_at(list_offsets, tps, LATEST)
+    ends = yield offsets_at(client, tps, LATEST)
     found = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}  # type: Dict[TP, Union[int, KielError]]
-    since_then = yield offsets_at(list_offsets, set(ends) - set(found), since)
+    since_then = yield offsets_at(client, set(ends) - set(found), since)
     found.update({tp: offset for tp, offset in since_then.items() if offset is not None})
     # A log without recent records has older ones, unless it is empty or has no timestamps.
-    older = yield offsets_at(list_offsets, set(ends) - set(found), 0)
+    older = yield offsets_at(client, set(ends) - set(found), 0)
     for tp, offset in older.items():
         if offset is None:
             found[tp] = EARLIEST
@@ -93,22 +87,14 @@ def look_up(list_offsets, tps, since, fallback=EARLIEST):
 
 
 @gen.coroutine
-def ask_leaders(client, wanted):
-    # type: (Consumer, Dict[TP, int]) -> Any
-    """The ``list_offsets`` of ``look_up``, once `client` is bound."""
-    found, _ = yield offsets.ask(client, wanted)
-    raise gen.Return(found)
-
-
-@gen.coroutine
-def offsets_at(list_offsets, tps, timestamp):
-    # type: (ListOffsets, Collection[TP], int) -> Any
+def offsets_at(client, tps, timestamp):
+    # type: (Consumer, Collection[TP], int) -> Any
     """Return {tp: offset; None if there is no match; EARLIEST if timestamps are unsupported; or a KielError}."""
-    results = (yield list_offsets(dict.fromkeys(tps, timestamp))) if tps else {}
-    raise gen.Return({tp: _read(result) for tp, result in results.items()})
+    results = (yield offsets.ask(client, dict.fromkeys(tps, timestamp)))[0] if tps else {}
+    raise gen.Return({tp: read_offset(result) for tp, result in results.items()})
 
 
-def _read(result):
+def read_offset(result):
     # type: (Union[OffsetAndTimestamp, KielError]) -> Union[int, KielError, None]
     if isinstance(result, UnsupportedVersionError) or getattr(result, "code", None) == _NO_TIMESTAMPS:
         return EARLIEST

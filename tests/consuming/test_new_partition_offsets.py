@@ -3,7 +3,7 @@
 import pytest
 from tornado import gen
 
-from kiel.consuming import new_partition_offsets
+from kiel.consuming import new_partition_offsets, offsets
 from kiel.consuming.offsets import OffsetAndTimestamp
 from kiel.exc import BrokerConnectionError, UnsupportedVersionError
 from kiel.protocol import errors
@@ -62,16 +62,17 @@ def failing_at(failing_timestamp):
     ],
 )
 @on_loop()
-def test_new_partition_starts_at_first_record_since_the_given_timestamp(log, offset):
+def test_new_partition_starts_at_first_record_since_the_given_timestamp(log, offset, monkeypatch):
     request_sizes = []
 
     @gen.coroutine
-    def list_offsets(wanted):
+    def ask(client, wanted):
         earlier_lookups = len(request_sizes)
         request_sizes.append(len(wanted))
-        return {tp: (log if tp[1] == 0 else log_of(6000))(time, earlier_lookups) for tp, time in wanted.items()}
+        return {tp: (log if tp[1] == 0 else log_of(6000))(time, earlier_lookups) for tp, time in wanted.items()}, {}
 
-    found = yield new_partition_offsets.look_up(list_offsets, [("t", 0), ("t", 1)], SINCE)
+    monkeypatch.setattr(offsets, "ask", ask)
+    found = yield new_partition_offsets.look_up(None, [("t", 0), ("t", 1)], SINCE)
     assert found == {("t", 0): offset, ("t", 1): 0}
     # Each request covers all partitions, and there are at most three requests.
     assert request_sizes[0] == 2 and len(request_sizes) <= 3

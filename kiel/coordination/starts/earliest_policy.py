@@ -12,8 +12,6 @@ With manual commits, a quiet partition may never have had an offset. The first r
 as the upgrade from kiel 0.19, from delivering the history that the group has deliberately skipped.
 """
 
-import functools
-
 from tornado import gen
 
 from kiel import futures
@@ -83,7 +81,6 @@ class EarliestPolicy(object):
         """Like ``look_up``. EARLIEST means that the GroupStart does not apply, or that the log has no timestamps."""
         found = {}  # type: Dict[TP, Union[int, KielError]]
         errors = yield self._read_group_starts(tps)
-        list_offsets = functools.partial(new_partition_offsets.ask_leaders, self._group.client)
         lookups = []
         for topic, partitions in by_topic(tps).items():
             if topic in errors:
@@ -94,7 +91,7 @@ class EarliestPolicy(object):
             start = self.group_start(topic)
             original = [(topic, each) for each in partitions if each < start.partition_count]
             if original:
-                lookups.append(new_partition_offsets.look_up(list_offsets, original, start.time))
+                lookups.append(new_partition_offsets.look_up(self._group.client, original, start.time))
         for offsets in (yield lookups):
             found.update(offsets)
         raise gen.Return(found)

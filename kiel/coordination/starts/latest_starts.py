@@ -5,7 +5,6 @@ own position, and keeps an out-of-range reset that the application has not commi
 """
 
 import collections
-import functools
 import time
 
 from tornado import gen
@@ -61,11 +60,6 @@ class LatestStarts(object):
 
     # -- choosing
 
-    def begun_topics(self):
-        # type: () -> Set[str]
-        """The group begins to read all other topics with this assignment, unless a commit shows an earlier start."""
-        return set(self.policy.group_starts)
-
     def start(self, tps, fetched, tenures, begun, failed):
         # type: (List[TP], Fetched, Tenures, Set[str], Set[TP]) -> Any
         """Try once to position `tps`, which have no committed offset. Runs inside a ``futures.delegating`` caller."""
@@ -111,10 +105,9 @@ class LatestStarts(object):
         # type: (Lookup, List[TP], Tenures, Set[TP]) -> Any
         is_timestamp = lookup.since not in (EARLIEST, LATEST)
         if not is_timestamp and lookup.doubt is None:
-            yield futures.in_slices(self._start_by(tps, lookup.since, tenures))
+            yield futures.in_slices(self._starts.apply(tps, dict.fromkeys(tps, lookup.since), tenures, failed))
             return
-        list_offsets = functools.partial(new_partition_offsets.ask_leaders, self._consumer)
-        found = yield new_partition_offsets.look_up(list_offsets, tps, lookup.since, lookup.fallback)
+        found = yield new_partition_offsets.look_up(self._consumer, tps, lookup.since, lookup.fallback)
         if is_timestamp and self.policy.met_starting_broker:
             undetermined = [tp for tp in tps if found[tp] == EARLIEST]
             found.update((yield old_partitions.end_offsets(self._consumer, undetermined, lookup.since)))
@@ -129,12 +122,6 @@ class LatestStarts(object):
         if used and is_timestamp:
             text = "group %s: no committed offset for %s; reading from the group's start, %d s ago"
             log.info(text, self._group.name, describe(used), time.time() - lookup.since / 1000.0)
-
-    def _start_by(self, tps, timestamp, tenures):
-        # type: (List[TP], int, Tenures) -> Iterator[None]
-        for tp in self._starts.in_turn(tps, tenures):
-            self._assignment.start_by(tp, timestamp)
-            yield None
 
     # -- partitions that have started
 

@@ -4,17 +4,15 @@ After a starting broker's empty metadata, every topic looks new, and so would be
 partition's segments have changed since then, it may really be new, so it keeps that start.
 """
 
-import functools
-
 from tornado import gen
 
 from kiel.consuming import offsets
-from kiel.consuming.new_partition_offsets import ask_leaders, offsets_at
+from kiel.consuming.new_partition_offsets import offsets_at, read_offset
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict  # noqa: F401
+    from typing import Any, Collection  # noqa: F401
 
     from kiel.consuming.consumer_interface import Consumer  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
@@ -25,23 +23,18 @@ def end_offsets(client, tps, since):
     # type: (Consumer, Collection[TP], int) -> Any
     """Return {tp: end offset or KielError}, without the partitions that may have no record from before `since`."""
     # Get the end offsets first, so that records written during the other lookup are not skipped.
-    ends = yield offsets_at(functools.partial(ask_leaders, client), tps, LATEST)
+    ends = yield offsets_at(client, tps, LATEST)
     found = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}
-    segments = yield offsets_at(functools.partial(_ask_for_segments, client), set(ends) - set(found), since)
-    for tp, start in segments.items():
+    wanted = dict.fromkeys(set(ends) - set(found), since)
+    requests = offsets.build_requests(wanted, client.cluster.leader, read_committed=False)
+    for request in requests.values():
+        request.by_segment = True
+    results = (yield client.send(requests)) if wanted else {}
+    for tp, result in offsets.merge(wanted, requests, results).items():
+        start = read_offset(result)
         if isinstance(start, KielError):
             found[tp] = start
         # A broker whose clock has not reached `since` returns the end offset, which proves nothing.
         elif start is not None and 0 <= start < ends[tp]:
             found[tp] = ends[tp]
     raise gen.Return(found)
-
-
-@gen.coroutine
-def _ask_for_segments(client, wanted):
-    # type: (Consumer, Dict[TP, int]) -> Any
-    requests = offsets.build_requests(wanted, client.cluster.leader, read_committed=False)
-    for request in requests.values():
-        request.by_segment = True
-    results = yield client.send(requests)
-    raise gen.Return(offsets.merge(wanted, requests, results))

@@ -4,7 +4,6 @@ That includes the records after an offset that the group has only in ZooKeeper, 
 """
 
 import collections
-import functools
 
 from tornado import gen
 
@@ -51,11 +50,10 @@ _IGNORED = (
 def count(group, starts, doubt):
     # type: (GroupContext, Dict[TP, int], Doubt) -> Any
     """Return {tp: how many records in `doubt` precede its start, or the KielError}. A count of 0 may be omitted."""
-    list_offsets = functools.partial(new_partition_offsets.ask_leaders, group.client)
     tps = [tp for tp, offset in starts.items() if offset > 0]
-    first = yield new_partition_offsets.offsets_at(list_offsets, tps, doubt.since)
+    first = yield new_partition_offsets.offsets_at(group.client, tps, doubt.since)
     without_timestamps = [tp for tp in tps if first[tp] == EARLIEST]
-    first.update((yield new_partition_offsets.offsets_at(list_offsets, without_timestamps, EARLIEST)))
+    first.update((yield new_partition_offsets.offsets_at(group.client, without_timestamps, EARLIEST)))
     counts = {}  # type: Dict[TP, Union[int, KielError]]
     for tp, offset in first.items():
         if isinstance(offset, KielError):

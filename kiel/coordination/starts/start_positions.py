@@ -87,7 +87,8 @@ class StartPositions(object):
     def _find(self, tenures):
         # type: (Tenures) -> Any
         tasks = self._group.tasks
-        begun = self.latest.begun_topics()
+        # The group begins to read all other topics with this assignment, unless a commit shows an earlier start.
+        begun = set(self.latest.policy.group_starts)
         left = sort(tenures)
         attempt = 0
         while left and not self._consumer.closing:
@@ -185,8 +186,8 @@ class StartPositions(object):
         started = []
         for tp in self.in_turn(tps, tenures):
             result = found[tp]
-            if result == EARLIEST:
-                self._assignment.start_by(tp, EARLIEST)
+            if isinstance(result, int) and result in (EARLIEST, LATEST):
+                self._assignment.start_by(tp, result)
             elif not isinstance(result, KielError):
                 self._start_at(tp, result)
                 started.append(tp)

@@ -4,13 +4,12 @@ A member with "earliest" resumes at these offsets.
 """
 
 import collections
-import functools
 
 from tornado import gen, locks
 
 from kiel import escaping
 from kiel.cluster import kraft_migration, offset_fetch_guard
-from kiel.consuming.new_partition_offsets import ask_leaders, offsets_at
+from kiel.consuming.new_partition_offsets import offsets_at
 from kiel.coordination.partition_lists import describe
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic
@@ -130,7 +129,7 @@ class ZookeeperOffsets(object):
 
         If a partition's end offset is unavailable, the KielError replaces its offset.
         """
-        ends = yield offsets_at(functools.partial(ask_leaders, self._group.client), stored, LATEST)
+        ends = yield offsets_at(self._group.client, stored, LATEST)
         failed = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}
         recreated = {tp[0] for tp, end in ends.items() if tp not in failed and end is not None and stored[tp] > end}
         raise gen.Return({tp: failed.get(tp, offset) for tp, offset in stored.items() if tp[0] not in recreated})
