@@ -92,9 +92,10 @@ class Commits(object):
 
     def hold_anew(self, tps):
         # type: (Iterable[TP]) -> None
-        """Discard the state of partitions that this member keeps."""
-        self.drop(tps)
-        self.hold(tps)
+        """Discard the state of those of `tps` that are still held."""
+        held = list(filter(self.holds, tps))
+        self.drop(held)
+        self.hold(held)
 
     def holds(self, tp):
         # type: (TP) -> bool

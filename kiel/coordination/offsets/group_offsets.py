@@ -17,7 +17,6 @@ if False:  # Python 2.7 has no typing module.
     from typing import Collection, Dict, Iterable, Mapping, Optional, Set, Tuple, Union  # noqa: F401
 
     from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets import CommitGeneration  # noqa: F401
     from kiel.coordination.offsets.commits import Committed  # noqa: F401
     from kiel.type_aliases import TP  # noqa: F401
 
@@ -40,11 +39,15 @@ class GroupOffsets(object):
         self.explicit = ExplicitCommits(group, self)
         self.final = FinalCommit(group, self)
         self.start_commits = StartCommits(group, self)
+        group.assignment.on_acknowledged.append(self.acknowledge)
+        if not in_zookeeper:  # Offsets there never expire.
+            group.tasks.spawn(self.refresh.run())
 
         # An operation that one component performs alone is its bound method, which costs no further call.
 
         # Ownership of partitions
         self.hold = self.commits.hold
+        self.reset = self.commits.hold_anew
         self.tenures = self.commits.tenures
         self.stands = self.commits.stands
         # The state of their commits
@@ -60,7 +63,6 @@ class GroupOffsets(object):
         self.commit = self.explicit.commit
         self.flush = self.final.flush
         self.commit_revoked = self.final.commit
-        self.keep_from_expiring = self.refresh.run
         self.await_commits = self.final.await_manual_commits
         # Start positions
         self.commit_start = self.start_commits.commit
@@ -71,6 +73,7 @@ class GroupOffsets(object):
         # Commit metadata and transactions
         self.tagged = self.metadata.tagged
         self.without_start_tags = self.metadata.without_start_tags
+        self.notify_member = self.requests.notify_member
         self.end_transaction = self.refresh.end_transaction
         # The consumer's methods and attributes that a subclass overrides or reads
         self.is_override_running = self.step.is_running
@@ -89,11 +92,6 @@ class GroupOffsets(object):
         self._group.stranded_retries.note_commit(committed.metadata)
         self._group.assignment.start_at(tp, committed.offset, committed.leader_epoch)
         self.metadata.inherit_fingerprint(tp, committed)
-
-    def reset(self, tps):
-        # type: (Iterable[TP]) -> None
-        """Discard the commit state of those of `tps` that are still held."""
-        self.commits.hold_anew([tp for tp in tps if self.commits.holds(tp)])
 
     def release(self, tps):
         # type: (Collection[TP]) -> Dict[TP, int]
@@ -140,11 +138,6 @@ class GroupOffsets(object):
             raise DeadlineError("group %s: a recommit (offset_refresh_ms) is still in flight" % self._group.name)
         if self.explicit.running(self.commits.urgent() & tps):
             raise DeadlineError("group %s: the commit of a start position is still in flight" % self._group.name)
-
-    def transaction_refused(self, generation, error):
-        # type: (Optional[CommitGeneration], Exception) -> None
-        """Report the coordinator's rejection of the offsets to the member, whose membership it may affect."""
-        self.requests.notify_member(self._group.member.coordinator_id, generation, [error])
 
     def transaction_committed(self, commits, number=None, stale=(), sought=()):
         # type: (Mapping[TP, Committed], Optional[int], Collection[TP], Iterable[Tuple[TP, int]]) -> None

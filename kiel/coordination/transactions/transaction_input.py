@@ -215,8 +215,8 @@ class TransactionInput(object):
 
     def refused(self, error):
         # type: (Exception) -> None
-        """The coordinator has rejected the offsets."""
-        self._group.offsets.transaction_refused(self._generation, error)
+        """The coordinator has rejected the offsets, which may affect the membership."""
+        self._group.offsets.notify_member(self._group.member.coordinator_id, self._generation, [error])
 
     def may_retry(self, error):
         # type: (Exception) -> bool
