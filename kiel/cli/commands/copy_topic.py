@@ -69,8 +69,6 @@ def run(args: argparse.Namespace) -> int:
 
 def _target_settings(args: argparse.Namespace) -> Dict[str, Any]:
     """Return the client settings for the target cluster."""
-    if args.to_brokers is not None:
-        settings.addresses("--to-brokers", args.to_brokers)
     return options.other_cluster(
         args.to_cluster,
         brokers=args.to_brokers,

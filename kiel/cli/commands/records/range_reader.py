@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import datetime
-from typing import Any, Deque, Dict, List, NamedTuple, Optional, Sequence, Tuple, TypeVar, Union
+from typing import Any, Deque, Dict, List, NamedTuple, Optional, Sequence, TypeVar, Union
 
 from kiel import Record
 from kiel.cli.commands import output
@@ -54,14 +54,11 @@ async def open_range(
     start: OffsetBound,
     until: OffsetBound,
     client_settings: Dict[str, Any],
-) -> Tuple[RangeReader, Dict[int, int], int]:
-    """Seek a SingleConsumer to the start of a range.
-
-    Return (reader, {partition: start offset}, number of offsets in the range).
-    """
+) -> RangeReader:
+    """Seek a SingleConsumer to the start of a range, and return its reader."""
     async with RangeResolver(topic, partitions, consumer.read_committed, client_settings) as resolver:
         found = await resolver.resolve(start, until)
-    return await found.open(consumer, topic), found.starts, found.size
+    return await found.open(consumer, topic)
 
 
 class RangeResolver(OffsetLookup):
