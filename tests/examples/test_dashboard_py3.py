@@ -137,7 +137,7 @@ class Page:
 
 @pytest.mark.release
 @pytest.mark.kiel_cluster(brokers=3)
-def test_browser_shows_flights_through_failover_reconnects_and_form_input(kiel_cluster, start, logbook):
+def test_browser_shows_flights_through_failover_reconnects_and_form_input(kiel_cluster, start):
     kiel_cluster.create_topic("flights", 3, 3)
     for partition in range(3):
         kiel_cluster.set_leader("flights", partition, partition + 1)
@@ -146,7 +146,7 @@ def test_browser_shows_flights_through_failover_reconnects_and_form_input(kiel_c
     async def visit(page):
         await dashboard.wait_until_serving()
         relay = Relay(dashboard.port)
-        async with kiel.Producer(kiel_cluster.brokers) as producer:
+        async with kiel.Producer(kiel_cluster.brokers, serializer=json.dumps) as producer:
             await in_thread(page.window.get, "http://127.0.0.1:%d/" % relay.port)
             await until_shown(lambda: page.text("#connection") == "Live" and page.text("#health") == "Kafka healthy")
             await check_rendering(page, producer)
@@ -161,7 +161,6 @@ def test_browser_shows_flights_through_failover_reconnects_and_form_input(kiel_c
 
     with browser() as window:
         asyncio.run(visit(Page(window)))
-    logbook.allow("NaN or Infinity")
     assert dashboard.stop(signal.SIGINT) == 0
     assert "Traceback" not in dashboard.log() and "ResourceWarning" not in dashboard.log()
 
