@@ -157,9 +157,6 @@ def logbook(request):
     collect_garbage()
     for logger in loggers:
         logger.removeHandler(book)
-    if not request.module.__name__.endswith("test_argument_mistakes_py3"):
-        # It is logged once per process, in whichever test first produces a timestamp of 0.
-        book.allow("is stored as 1 January 1970")
     if request.function.__name__ != "test_start_counts_the_first_time":
         book.allow("was first consumed with")
     if request.function.__name__ != "test_the_same_failure_is_logged_once_and_counted":
