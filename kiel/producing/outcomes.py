@@ -102,7 +102,6 @@ class Outcomes(object):
         self.unseen = UnseenFailures(lambda: client.loop or IOLoop.current())
         self.on_reported, self.on_failure = [], None
         self._client, self._metadata, self._counts = client, metadata, counts
-        # {(partition's name, failure): (when it may be logged again, records since)}, the oldest first
         # If the log goes to a topic that fails, each line would otherwise be the next failed record.
         self._log_once = LogOnce(log, INTERVAL_SECONDS)
         self._count_alarm = clock.Alarm(lambda: client.loop, self._log_due_counts)

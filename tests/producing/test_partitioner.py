@@ -7,7 +7,7 @@ from hypothesis import given, strategies
 
 from kiel import ConfigurationError, Producer
 from kiel.producing import partitioner
-from kiel.protocol.records import pure
+from kiel.protocol.records import chosen, pure
 from tests.producing.test_sender import connected, one_topic
 from tests.support.loop import on_loop
 
@@ -27,7 +27,7 @@ PLACES = [(u"100:48069", 12, 9), (u"wu", 10, 0), (u"k0", 6, 5)]
 
 @pytest.mark.parametrize("key, hashed", sorted(JAVA.items()))
 def test_murmur2_is_that_of_java(key, hashed):
-    assert partitioner.murmur2(key) == hashed & 0xFFFFFFFF
+    assert chosen.murmur2(key) == hashed & 0xFFFFFFFF
 
 
 @pytest.mark.parametrize(
@@ -50,19 +50,21 @@ def test_the_place_of_a_key_does_not_depend_on_the_hash_seed(seed):
 
 
 def test_text_beyond_ascii_is_hashed_as_its_utf_8():
-    assert partitioner.murmur2(u"m\u00fcnchen") == partitioner.murmur2(u"m\u00fcnchen".encode("utf-8"))
+    key = u"m\u00fcnchen"
+    partitions = list(range(10000))
+    assert partitioner.keyed(key, partitions) == partitioner.keyed(key.encode("utf-8"), partitions)
 
 
 def test_an_empty_key_is_a_key():
     # murmur2(new byte[0]) in Java is 275646681.
-    assert partitioner.murmur2(b"") == 275646681
+    assert chosen.murmur2(b"") == 275646681
     assert partitioner.keyed(b"", list(range(7))) == 275646681 % 7
 
 
 @given(strategies.binary(max_size=64), strategies.integers(min_value=1, max_value=64))
 def test_any_key_has_a_place_that_is_one_of_the_partitions(key, count):
     """Invariant: a 32-bit hash, compiled or not, and always the same partition out of those that there are."""
-    assert 0 <= partitioner.murmur2(key) == pure.murmur2(key) < 1 << 32
+    assert 0 <= chosen.murmur2(key) == pure.murmur2(key) < 1 << 32
     partitions = list(range(10, 10 + count))
     assert partitioner.keyed(key, partitions) in partitions
     assert partitioner.keyed(key, partitions) == partitioner.keyed(bytearray(key), partitions)
