@@ -316,7 +316,7 @@ def test_backfill_memory_is_bounded():
                 cluster.append("flights", number % 10, batches.batch([b"x" * 1000] * 10, timestamp=1000 * number))
             options = dict(render=lambda _: "", deserializer=Value, kept_bytes=30000, max_bytes=20000)
             async with TopicStream(cluster.addresses, "flights", **options) as stream:
-                kept = [(entry.partition, entry.offset) for entry in stream.window.entries()]
+                kept = [(entry.partition, entry.offset) for entry in stream.window.snapshot(None)]
                 assert kept == [(partition, offset) for partition in (7, 8, 9) for offset in range(90, 100)]
                 assert stream.offsets == dict.fromkeys(range(10), 100) and stream.window.missed({}) == 970
 
