@@ -183,8 +183,6 @@ class ClusterHelpers(object):
         serializer, key_serializer = _serializers(topic, serializer, key_serializer)
         if key is not None:
             settings.function("key", key)
-        if isinstance(messages, (bytes, six.text_type, dict)) or not hasattr(messages, "__iter__"):
-            raise ConfigurationError("messages must be a list or another iterable; use produce() for one message")
         check_messages(messages)
         messages = with_first_checked(messages)
         rows = [_encode(topic, each, key and key(each), None, None, serializer, key_serializer) for each in messages]

@@ -204,16 +204,13 @@ class AclAndUserAdmin(RequestRouter):
             salt=salt,
             salted_password=salted,
         )
-        await self._alter_scram(user, AlterUserScramCredentialsRequest(upsertions=[upsertion]))
+        await self._ask(user, self._at_controller, AlterUserScramCredentialsRequest(upsertions=[upsertion]), True)
 
     async def delete_scram_password(self, user: str, mechanism: str = "SCRAM-SHA-256") -> None:
         """Delete a user's credentials for a SCRAM mechanism. Requires Kafka 2.7."""
         number = MECHANISMS[settings.one_of("mechanism", mechanism, sorted(MECHANISMS))]
         deletion = ScramCredentialDeletion(name=settings.text("user", user), mechanism=number)
-        await self._alter_scram(user, AlterUserScramCredentialsRequest(deletions=[deletion]))
-
-    async def _alter_scram(self, user: str, request: AlterUserScramCredentialsRequest) -> None:
-        await self._ask(user, self._at_controller, request, True)
+        await self._ask(user, self._at_controller, AlterUserScramCredentialsRequest(deletions=[deletion]), True)
 
     def handle_alter_user_scram_credentials_response(
         self, response: AlterUserScramCredentialsResponse
