@@ -54,7 +54,7 @@ class ProcessOwner(object):
         """Add "processing" to the consumer's `metrics`, if process() has ever been called."""
         status = {"running": 0, "events": {}}  # type: Dict[str, Any]
         if self._processing is not None:
-            status = self._processing.metrics(metrics)
+            status = self._processing.metrics(self._processing.health(), metrics)
             metrics["held"] = held_counts(status.pop("held"), metrics["held"])
         events = _total(self._earlier_events, status["events"])
         if events:

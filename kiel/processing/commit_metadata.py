@@ -133,9 +133,9 @@ def is_reset(text: str) -> bool:
     return not text.startswith((MARK, "committed by "))
 
 
-def padded(offset: int, text: str, max_characters: int) -> str:
+def padded(text: str, max_characters: int) -> str:
     """Return equivalent metadata of nearly `max_characters` characters, to probe the broker's size limit."""
-    packed = base64.b64decode((text or _write(CommitMetadata(offset, 0, [], {})))[len(MARK) :])
+    packed = base64.b64decode(text[len(MARK) :])
     count = (_bytes_in(max_characters) - len(packed)) // len(_EMPTY_BLOCK)
     longer = MARK + base64.b64encode(packed[:_HEADER] + _EMPTY_BLOCK * count + packed[_HEADER:]).decode("ascii")
     return longer if len(longer) <= max_characters else text
@@ -173,14 +173,14 @@ def read(text: str, offset: int, end: int) -> CommitMetadata:
     try:
         inflate = zlib.decompressobj()
         data = inflate.decompress(base64.b64decode(text[len(MARK) :], validate=True), _MAX_BYTES)
-        found = _read(_varints(data), offset)
+        found = _read(_varints(data))
     except (ValueError, IndexError, ProtocolError, StopIteration, zlib.error):
         return nothing
     last = max([stop - 1 for _, stop in found.done] + [*found.attempts, *found.not_before], default=offset)
     return found if found.offset == offset and last < max(end, offset + 1) else nothing
 
 
-def _read(numbers: Iterator[int], offset: int) -> CommitMetadata:
+def _read(numbers: Iterator[int]) -> CommitMetadata:
     at = next(numbers)
     begun = next(numbers)
     runs = [next(numbers) for _ in range(next(numbers))]

@@ -11,6 +11,7 @@ from kiel.processing.failure_topic_admin import HEADER_BYTES, PROPAGATION_SECOND
 from kiel.processing.failure_topic_names import RENAME, FailureTopicNames
 from kiel.processing.output_records import Message
 from kiel.processing.partition_state import Task
+from kiel.protocol.records import content_size
 from kiel.stored_errors import reset_traceback
 from kiel.type_aliases import TP
 
@@ -134,7 +135,7 @@ class FailureProducer:
         the topic accept this record, and another KielError for any other failure.
         """
         message = Message(name, record.value, record.key, partition, None, headers)
-        size = uncompressed_size(record, headers)
+        size = content_size(record._replace(headers=headers))
 
         async def write() -> None:
             try:
@@ -205,9 +206,3 @@ class FailureProducer:
             log.info("process() ended with writes in flight; their input records will be redelivered: %s", error)
         finally:
             await self._admin.close()
-
-
-def uncompressed_size(record: Record, headers: List[Tuple[str, Optional[bytes]]]) -> int:
-    """Return the bytes in the record's key and raw value, and in `headers`."""
-    size = len(record.key or b"") + len(record.value or b"")
-    return size + sum(len(name) + len(value or b"") for name, value in headers)

@@ -36,8 +36,8 @@ def has_messages(result: Any, depth: int = 2) -> bool:
 
 
 def to_messages(result: Any, serialize: Callable[[Message], Message]) -> List[Message]:
-    """Convert a handler's result (a Message, a list of them or None) to a list of serialized Messages."""
-    messages = [] if result is None else [result] if isinstance(result, Message) else result
+    """Convert a handler's result (a Message or a list of them) to a list of serialized Messages."""
+    messages = [result] if isinstance(result, Message) else result
     if not isinstance(messages, (list, tuple)) or not all(isinstance(each, Message) for each in messages):
         text = "a transactional handler must return kiel.Message(topic, message), a list of them or None, not a %s"
         raise NotSentError(text % type(result).__name__)

@@ -29,13 +29,13 @@ class _Progress(NamedTuple):
 class ShareWindowMonitor:
     """No share group response reports a full window, so it compares the end offset of an idle partition with it.
 
-    :param has_demand: returns whether the worker would acquire more records
+    :param demand: returns how many more records the worker would acquire
     """
 
-    def __init__(self, context: ProcessingContext, fetcher: ShareFetcher, has_demand: Callable[[], bool]) -> None:
+    def __init__(self, context: ProcessingContext, fetcher: ShareFetcher, demand: Callable[[], int]) -> None:
         self._context = context
         self._fetcher = fetcher
-        self._has_demand = has_demand
+        self._demand = demand
         self._blocking: Dict[TP, Task] = {}
         self._warnings = LogOnce(log, WARNING_SECONDS)
 
@@ -52,7 +52,7 @@ class ShareWindowMonitor:
                 for each in self._context.tracker.partitions()
                 if each.tasks
             }
-            idle = [each.oldest for tp, each in progress.items() if each == before.get(tp) and self._has_demand()]
+            idle = [each.oldest for tp, each in progress.items() if each == before.get(tp) and self._demand() > 0]
             self._blocking = {task.tp: task for task in idle if await self._check(task)}
 
     async def _check(self, task: Task) -> bool:

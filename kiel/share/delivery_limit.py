@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any, Callable, Union
 from tornado import gen
 
 from kiel import clock, escaping
-from kiel.exc import BrokerConnectionError, KielError
+from kiel.exc import KielError
 from kiel.protocol import errors
 from kiel.protocol.describe_configs import DescribeConfigsResponse, all_configs_request
+from kiel.share.session_handler import is_retriable_error
 
 if TYPE_CHECKING:
     from kiel.background_tasks import BackgroundTasks
@@ -79,7 +80,7 @@ class DeliveryLimit:
             if result is None:
                 # Kafka 4.2.0 has only the broker config.
                 result = yield self._describe(BROKER)
-            failures = failures + 1 if _is_retriable(result) else 0
+            failures = failures + 1 if is_retriable_error(result) else 0
             if isinstance(result, int):
                 self.value = result
             if not self.is_ready and (not failures or clock.now() >= deadline):
@@ -107,9 +108,3 @@ class DeliveryLimit:
         except KielError as error:
             return error
         return results[broker_id]
-
-
-def _is_retriable(result: object) -> bool:
-    if isinstance(result, BrokerConnectionError):
-        return not result.permanent
-    return bool(getattr(result, "retriable", False))

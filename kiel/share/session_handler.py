@@ -274,10 +274,7 @@ class ShareSessionHandler:
 
     def _fail(self, error: BaseException) -> None:
         self.session.reset()
-        if isinstance(error, BrokerConnectionError):
-            is_retriable = not error.permanent
-        else:
-            is_retriable = getattr(error, "retriable", False)
+        is_retriable = is_retriable_error(error)
         if not is_retriable or getattr(error, "name", None) == "SHARE_SESSION_NOT_FOUND":
             self.locks.lose(self.locks.acquisitions(), str(error))
         if not is_retriable:
@@ -300,6 +297,12 @@ class ShareSessionHandler:
     def _error(self, code: int, message: Optional[str], tp: Optional[SharePartition] = None) -> BrokerError:
         about = "broker %d" % self._broker_id if tp is None else "%s[%d]" % tp[:2]
         return errors.exception(code, "share group %s, %s" % (self._client.group_name, about), message)
+
+
+def is_retriable_error(result: object) -> bool:
+    if isinstance(result, BrokerConnectionError):
+        return not result.permanent
+    return bool(getattr(result, "retriable", False))
 
 
 def _acknowledge_code(result: PartitionData, is_fetch: bool) -> int:

@@ -49,8 +49,8 @@ def test_truncation_drops_highest_offsets(original, limit):
 
 @given(metadata_values(), st.integers(0, 5000))
 def test_padding_nearly_reaches_the_limit_and_keeps_the_contents(original, limit):
-    text = commit_metadata.write(original, 10**9)
-    padded = commit_metadata.padded(original.offset, text, limit)
+    text = commit_metadata.write(original, 10**9, is_required=True)
+    padded = commit_metadata.padded(text, limit)
     assert commit_metadata.read(padded, original.offset, 2**63) == original
     assert limit - 16 < len(padded) <= limit or (padded == text and limit < len(text) + 50)
 

@@ -455,7 +455,7 @@ def test_response_handler_override_sees_only_the_starting_partitions(group, logb
 def test_tag_and_padding_preserve_the_metadata_of_process():
     start = group_start.GroupStart(1700000000000, 2, False)
     metadata = commit_metadata.CommitMetadata(5, 1, [(7, 9)], {5: 2})
-    text = commit_metadata.padded(5, group_start.write(commit_metadata.write(metadata), start), 4096)
+    text = commit_metadata.padded(group_start.write(commit_metadata.write(metadata), start), 4096)
     assert (commit_metadata.read(text, 5, 10), group_start.read(text)) == (metadata, start)
 
 
