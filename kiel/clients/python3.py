@@ -2,46 +2,20 @@
 from kiel.exc import UsageError
 
 
-class _Python3(object):
-    def __init__(self, *_, **__):
-        raise UsageError("kiel.%s requires Python 3.8 or later" % type(self).__name__)
+def _stand_in(name):
+    def refuse(*_, **__):
+        raise UsageError("kiel.%s requires Python 3.8 or later" % name)
+
+    return type(name, (object,), {"__init__": refuse})
 
 
-class Acl(_Python3):
-    """See kiel.clients.admin."""
-
-
-class Admin(_Python3):
-    """See kiel.clients.admin."""
-
-
-class Message(_Python3):
-    """See kiel.processing.output_records."""
-
-
-class ProcessingEvent(_Python3):
-    """See kiel.processing.events."""
-
-
-class Attempt(_Python3):
-    """See kiel.processing.current_attempt."""
-
-
-class current_attempt(_Python3):  # noqa: N801
-    """See kiel.processing.current_attempt."""
-
-
-class ShareConsumer(_Python3):
-    """See kiel.clients.share."""
-
-
-class ShareRecord(_Python3):
-    """See kiel.share.record_decoder."""
-
-
-class Table(_Python3):
-    """See kiel.clients.table."""
-
-
-class BlockingProducer(_Python3):
-    """See kiel.clients.blocking."""
+Acl = _stand_in("Acl")
+Admin = _stand_in("Admin")
+Attempt = _stand_in("Attempt")
+BlockingProducer = _stand_in("BlockingProducer")
+Message = _stand_in("Message")
+ProcessingEvent = _stand_in("ProcessingEvent")
+ShareConsumer = _stand_in("ShareConsumer")
+ShareRecord = _stand_in("ShareRecord")
+Table = _stand_in("Table")
+current_attempt = _stand_in("current_attempt")

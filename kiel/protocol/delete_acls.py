@@ -1,11 +1,8 @@
 """DeleteAcls: delete all ACLs that match a filter."""
 
-from kiel.protocol.describe_acls import without_patterns
+from kiel.protocol.describe_acls import WITH_PATTERNS, DescribeAclsRequest, without_patterns
 from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
-
-# The first version with resource pattern types (KIP-290).
-_WITH_PATTERNS = 1
 
 
 class DeleteAclsMatchingAcl(Struct):
@@ -42,15 +39,7 @@ class DeleteAclsResponse(Response):
 
 
 class DeleteAclsFilter(Struct):
-    parts = (
-        Field("resource_type_filter", Int8),
-        Field("resource_name_filter", Nullable(String), default=""),
-        Field("pattern_type_filter", Int8, since=1, default=3),
-        Field("principal_filter", Nullable(String), default=""),
-        Field("host_filter", Nullable(String), default=""),
-        Field("operation", Int8),
-        Field("permission_type", Int8),
-    )
+    parts = DescribeAclsRequest.parts
 
 
 class DeleteAclsRequest(Request):
@@ -65,6 +54,6 @@ class DeleteAclsRequest(Request):
 
     def for_version(self, version):
         # type: (int) -> DeleteAclsRequest
-        if version >= _WITH_PATTERNS:
+        if version >= WITH_PATTERNS:
             return self
         return DeleteAclsRequest(filters=[without_patterns(each) for each in self.filters])

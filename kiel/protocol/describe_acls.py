@@ -9,7 +9,7 @@ if False:  # Python 2.7 has no typing module.
     Filter = TypeVar("Filter", bound=Struct)
 
 # The first version with resource pattern types (KIP-290).
-_WITH_PATTERNS = 1
+WITH_PATTERNS = 1
 
 # Kafka's code for the prefixed pattern type.
 PREFIXED = 4
@@ -66,7 +66,7 @@ class DescribeAclsRequest(Request):
 
     def for_version(self, version):
         # type: (int) -> DescribeAclsRequest
-        return self if version >= _WITH_PATTERNS else without_patterns(self)
+        return self if version >= WITH_PATTERNS else without_patterns(self)
 
 
 def without_patterns(acl_filter):

@@ -1,5 +1,6 @@
 """ListPartitionReassignments: list the reassignments in progress (KIP-455)."""
 
+from kiel.protocol.describe_producers import TopicRequest
 from kiel.protocol.primitives import Array, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
@@ -33,13 +34,6 @@ class ListPartitionReassignmentsResponse(Response):
     )
 
 
-class ListPartitionReassignmentsTopics(Struct):
-    parts = (
-        Field("name", String),
-        Field("partition_indexes", Array(Int32)),
-    )
-
-
 class ListPartitionReassignmentsRequest(Request):
     """``topics=None`` selects all topics."""
 
@@ -52,5 +46,5 @@ class ListPartitionReassignmentsRequest(Request):
     throttle_from = 0
     parts = (
         Field("timeout_ms", Int32, default=60000),
-        Field("topics", Nullable(Array(ListPartitionReassignmentsTopics))),
+        Field("topics", Nullable(Array(TopicRequest))),
     )

@@ -1,7 +1,7 @@
 """ShareGroupDescribe: the state and members of share groups (KIP-932)."""
 
-from kiel.protocol.consumer_group_describe import Assignment
-from kiel.protocol.primitives import Array, Boolean, Int16, Int32, Nullable, String
+from kiel.protocol.consumer_group_describe import Assignment, ConsumerGroupDescribeRequest
+from kiel.protocol.primitives import Array, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
 
@@ -50,7 +50,4 @@ class ShareGroupDescribeRequest(Request):
     kafka = "4.1"
     response = ShareGroupDescribeResponse
     throttle_from = 0
-    parts = (
-        Field("group_ids", Array(String)),
-        Field("include_authorized_operations", Boolean),
-    )
+    parts = ConsumerGroupDescribeRequest.parts

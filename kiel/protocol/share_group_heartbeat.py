@@ -1,7 +1,7 @@
 """ShareGroupHeartbeat: joins or leaves a share group, renews the session and gets the assignment (KIP-932)."""
 
-from kiel.protocol.consumer_group_heartbeat import HeartbeatAssignment
-from kiel.protocol.primitives import Array, Int16, Int32, Nullable, String
+from kiel.protocol.consumer_group_heartbeat import ConsumerGroupHeartbeatResponse
+from kiel.protocol.primitives import Array, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response
 
 
@@ -10,15 +10,7 @@ class ShareGroupHeartbeatResponse(Response):
     key = 76
     versions = (1, 1)
     flexible_from = 0
-    parts = (
-        Field("throttle_time_ms", Int32),
-        Field("error_code", Int16),
-        Field("error_message", Nullable(String)),
-        Field("member_id", Nullable(String)),
-        Field("member_epoch", Int32),
-        Field("heartbeat_interval_ms", Int32),
-        Field("assignment", Nullable(HeartbeatAssignment)),
-    )
+    parts = ConsumerGroupHeartbeatResponse.parts
 
 
 class ShareGroupHeartbeatRequest(Request):
