@@ -9,15 +9,15 @@ Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kaf
 ======================================  =======  ========  ================
 \                                          kiel  aiokafka             ratio
 ======================================  =======  ========  ================
-GroupedConsumer (records/s)             200,000   120,000     1.6 (1.6–1.7)
-ManagedConsumer (records/s)             200,000   120,000     1.6 (1.6–1.6)
-consume_until_closed() (records/s)      200,000   130,000     1.6 (1.5–1.6)
-GroupedConsumer (CPU µs/record)             5.0       8.0  0.63 (0.61–0.64)
-ManagedConsumer (CPU µs/record)             5.0       8.1  0.62 (0.61–0.64)
-consume_until_closed() (CPU µs/record)      5.1       8.0  0.64 (0.62–0.65)
+GroupedConsumer (records/s)              86,000    59,000   1.5 (1.028–2.5)
+ManagedConsumer (records/s)             130,000    81,000     1.5 (1.1–1.9)
+consume_until_closed() (records/s)      100,000    55,000     1.8 (1.3–1.8)
+GroupedConsumer (CPU µs/record)              12        17  0.68 (0.40–0.97)
+ManagedConsumer (CPU µs/record)             8.0        12  0.65 (0.52–0.88)
+consume_until_closed() (CPU µs/record)      9.9        18  0.54 (0.54–0.78)
 ======================================  =======  ========  ================
 
-Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end consume-loop
 
@@ -45,22 +45,21 @@ Measured on 2027-01-05 with kiel 0.20.0. Fewer than 5 runs were recorded, so thi
 
 .. begin cluster
 
-==============================================  =====  ========  ====================  ====================  =================
-\                                                kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)              ratio
-==============================================  =====  ========  ====================  ====================  =================
-Three brokers, 10 records/s (CPU µs/record)     2,300     1,800                10,000                   490      4.8 (4.8–5.5)
-Three brokers, 10 records/s (p50 ms)              4.4       4.5                    22                   4.2  1.043 (1.043–1.2)
-Three brokers, 200 records/s (CPU µs/record)    1,300     1,200                   710                   330      4.1 (3.9–4.1)
-Three brokers, 200 records/s (p50 ms)             3.7       5.2                    22                   3.5  1.044 (1.042–5.8)
-Three brokers, 500 records/s (CPU µs/record)      350       630                   240                   180      2.0 (1.5–2.8)
-Three brokers, 500 records/s (p50 ms)              23        19                    25                   8.1      2.9 (1.2–4.3)
-Three brokers, 500 records/s (p99 ms)              56        49                   140                   100      1.1 (1.1–1.1)
-Three brokers, 2,000 records/s (CPU µs/record)    120       170                    73                    61      1.9 (1.4–2.3)
-Three brokers, 2,000 records/s (p50 ms)            29        18                    28                    18      1.6 (1.6–6.4)
-Three brokers, 2,000 records/s (p99 ms)            64        82                    63                    40      1.6 (1.6–3.1)
-==============================================  =====  ========  ====================  ====================  =================
+==============================================  =====  ========  ====================  ====================  ===================
+\                                                kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)                ratio
+==============================================  =====  ========  ====================  ====================  ===================
+Three brokers, 10 records/s (CPU µs/record)     2,400     1,800                 8,000                   490        4.9 (4.4–6.2)
+Three brokers, 10 records/s (p50 ms)              4.3       4.7                    18                   3.8  1.1 (0.98–1.6), tie
+Three brokers, 200 records/s (CPU µs/record)    1,400     1,200                   720                   290        4.7 (3.5–5.7)
+Three brokers, 200 records/s (p50 ms)             4.1       4.6                    20                   2.8        1.5 (1.1–4.6)
+Three brokers, 500 records/s (CPU µs/record)      460       620                   240                   190        2.4 (1.7–3.6)
+Three brokers, 500 records/s (p50 ms)              25        17                    22                   9.8         2.5 (1.3–17)
+Three brokers, 2,000 records/s (CPU µs/record)    100       160                    74                    63        1.6 (1.3–2.5)
+Three brokers, 2,000 records/s (p50 ms)            31        21                    36                    12        2.5 (1.7–3.2)
+Three brokers, 2,000 records/s (p99 ms)            60        84                    72                    39        1.6 (1.1–2.2)
+==============================================  =====  ========  ====================  ====================  ===================
 
-Measured on 2027-01-05 with kiel 0.20.0. Fewer than 5 runs were recorded, so this is an estimate.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end cluster
 
@@ -258,36 +257,36 @@ Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
 
 .. begin python27
 
-=============================================  =====  ============  ==========  ================
-\                                               kiel  kafka-python  kiel 0.9.3             ratio
-=============================================  =====  ============  ==========  ================
-Kafka 0.9, snappy, batches of 1 (µs)              43                        50  0.85 (0.84–0.87)
-Kafka 0.9, snappy, batches of 100 (µs)            21                        30  0.69 (0.68–0.75)
-Kafka 0.9, snappy, live at 100 records/s (µs)  1,700                     1,100     1.5 (1.2–1.8)
-Kafka 4.4.0, batches of 1 (µs)                    36            30                 1.2 (1.1–1.2)
-Kafka 4.4.0, batches of 100 (µs)                  19            25              0.75 (0.70–0.80)
-Kafka 4.4.0, live at 100 records/s (µs)        1,400           930                 1.5 (1.1–3.6)
-=============================================  =====  ============  ==========  ================
+=============================================  =====  ============  ==========  ======================
+\                                               kiel  kafka-python  kiel 0.9.3                   ratio
+=============================================  =====  ============  ==========  ======================
+Kafka 0.9, snappy, batches of 1 (µs)              62                        68  0.91 (0.76–1.017), tie
+Kafka 0.9, snappy, batches of 100 (µs)            30                        32    0.95 (0.64–1.2), tie
+Kafka 0.9, snappy, live at 100 records/s (µs)  3,100                     1,900           1.6 (1.5–2.1)
+Kafka 4.4.0, batches of 1 (µs)                    49            57                0.87 (0.74–1.1), tie
+Kafka 4.4.0, batches of 100 (µs)                  36            42                    0.87 (0.76–0.95)
+Kafka 4.4.0, live at 100 records/s (µs)        1,600           900                     1.8 (1.018–1.8)
+=============================================  =====  ============  ==========  ======================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model. The clients ran on Python 2.7.18 (no PGO), with tornado 5.1.1, kazoo 2.9.0, python-snappy 0.6.0, crc32c 2.2.post0, kafka-python 2.0.6.
+Measured on 2027-01-05 with kiel 0.20.0. The clients ran on Python 2.7.18 (no PGO), with tornado 5.1.1, kazoo 2.9.0, python-snappy 0.6.0, crc32c 2.2.post0, kafka-python 2.0.6.
 
 .. end python27
 
 .. begin shop
 
-=========================================  ================  ========  =======================
-\                                                      kiel  aiokafka                    ratio
-=========================================  ================  ========  =======================
-CPU time per order, 30 orders/s (ms)                    4.1       3.6            1.1 (1.1–1.1)
-Order to invoice (p50), 30 orders/s (ms)                4.7       4.2      1.1 (0.97–1.2), tie
-CPU time per order, 100 orders/s (ms)                   2.7       2.5            1.1 (1.1–1.1)
-Order to invoice (p50), 100 orders/s (ms)                15        15      1.026 (1.015–1.034)
-Highest arrival rate (orders/s)                         990       990  1.000 (0.94–1.000), tie
-Catch-up, 100 orders/s (s)                             0.25      0.28         0.89 (0.89–0.93)
-Catch-up on Python 2.7, 50 orders/s (s)    0.52 (0.46–0.54)
-=========================================  ================  ========  =======================
+=========================================  ===============  ========  ======================
+\                                                     kiel  aiokafka                   ratio
+=========================================  ===============  ========  ======================
+CPU time per order, 30 orders/s (ms)                   6.8       5.4           1.3 (1.2–1.3)
+Order to invoice (p50), 30 orders/s (ms)               9.3       7.6           1.2 (1.2–1.3)
+CPU time per order, 100 orders/s (ms)                  6.5       5.4           1.2 (1.2–1.2)
+Order to invoice (p50), 100 orders/s (ms)               14        10           1.4 (1.3–1.5)
+Highest arrival rate (orders/s)                        720     1,100  0.63 (0.63–1.000), tie
+Catch-up, 100 orders/s (s)                            0.48      0.36     1.3 (0.69–1.7), tie
+Catch-up on Python 2.7, 50 orders/s (s)    0.50 (0.44–1.1)
+=========================================  ===============  ========  ======================
 
-Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end shop
 
@@ -296,30 +295,30 @@ Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
 **kiel is faster**
 
 - Backlog in a web server, p99 event-loop lag (ms): kiel 1.2; aiokafka 63; aiokafka (yielding) 8.5; confluent (asyncio) 5.6
-- JSON backlog, CPU time (µs/record): kiel 5.0; aiokafka 8.0
+- ``consume()`` loop over a backlog, CPU time (µs/record): kiel 12; aiokafka 17
 - Bulk consuming (records/s): kiel 7,600,000; aiokafka 810,000; confluent (asyncio) 1,600,000; confluent (blocking) 1,900,000; kafka-python 190,000
 - Bulk producing (records/s): kiel 2,400,000; aiokafka 150,000; confluent (blocking) 1,300,000; kafka-python 53,000
 - Backlog with keys and headers, CPU time (µs/record): kiel 3.2; aiokafka 5.8
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record) [1]: kiel 120; aiokafka 170
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 100; aiokafka 160
 - ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record) [1]: kiel 31; aiokafka 110
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 170; aiokafka 230; confluent (asyncio) 370
 
 **kiel ties**
 
 - Backlog with keys and headers, CPU time (µs/record): kiel 3.2; confluent (asyncio) 3.3; confluent (blocking) 3.6
-- Live traffic on three brokers at 200 records/s, CPU time (µs/record) [1]: kiel 1,300; aiokafka 1,200
-- The shop's highest arrival rate (orders/s): kiel 990; aiokafka 990
+- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,400; aiokafka 1,200
+- The shop's highest arrival rate (orders/s): kiel 720; aiokafka 1,100
 
 **kiel is slower**
 
-- Live traffic on three brokers at 10 records/s, CPU time (µs/record) [1]: kiel 2,300; aiokafka 1,800; confluent (blocking) 490
-- Live traffic on three brokers at 200 records/s, CPU time (µs/record) [1]: kiel 1,300; confluent (blocking) 330
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record) [1]: kiel 120; confluent (blocking) 61
-- Live traffic on three brokers at 2,000 records/s, median latency (ms) [1]: kiel 29; aiokafka 18; confluent (blocking) 18
+- Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 2,400; aiokafka 1,800; confluent (blocking) 490
+- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,400; confluent (blocking) 290
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 100; confluent (blocking) 63
+- Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 31; aiokafka 21; confluent (blocking) 12
 - ``consume_until_closed()`` at 5,000 records/s, median latency (ms) [1]: kiel 16; aiokafka 2.0
 - ``process()``, CPU time (µs/record): kiel 15; aiokafka 11; confluent (asyncio) 9.4; confluent (blocking) 3.9
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 170; confluent (thread) 130; confluent (blocking) 79
-- The shop at 30 orders/s, CPU time (ms/order): kiel 4.1; aiokafka 3.6
+- The shop at 30 orders/s, CPU time (ms/order): kiel 6.8; aiokafka 5.4
 
 [1] Fewer than 5 runs were recorded, so this is an estimate.
 
