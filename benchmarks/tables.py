@@ -199,5 +199,5 @@ def headlines(saved: Saved) -> str:
     parts = [_markdown(grid)]
     if len(live) > 1:
         parts += [LIVE_INTRODUCTION, _markdown(live)]
-    caption = "The figures are medians, measured with kiel %s." % " or ".join(sorted(versions))
+    caption = "The figures are medians, measured with kiel %s." % ", ".join(sorted(versions))
     return "\n\n%s\n\n" % "\n\n".join([*parts, caption, *footnotes.notes()])
