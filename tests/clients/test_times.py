@@ -72,8 +72,8 @@ def test_ambiguous_time_raises_in_the_call_and_moves_nothing(cluster, set_zone, 
 
 @pytest.mark.parametrize("value", [None, "2013-01-01", -1, True, datetime.date(2013, 1, 1), datetime.timedelta(1)])
 def test_what_is_no_time(value):
-    with pytest.raises(ConfigurationError, match="since_then must be a datetime"):
-        milliseconds(value, "since_then")
+    with pytest.raises(ConfigurationError, match="a timestamp must be a datetime"):
+        milliseconds(value)
 
 
 def test_ago():

@@ -78,9 +78,9 @@ def test_retries_wait_until_the_rebalance_callback_succeeds(cluster, logbook):
     logbook.expect("rebalance callback")
 
 
-def test_rebalance_callback_may_yield_its_offsets(cluster):
+def test_process_starts_at_the_offsets_of_the_rebalance_callback(cluster):
     def load(consumer, old, new):
-        yield TP, 4
+        return {TP: 4}
 
     async def scenario():
         handled = []
