@@ -205,6 +205,8 @@ def test_every_public_awaitable_has_a_cancellation_scenario():
     assert {("Producer", "produce"), ("Admin", "lag"), ("Transaction", "__aenter__")} <= awaitables
     # finish() returns Tornado's own Future. abandon() is internal and synchronous.
     awaitables -= {("ProducingMixin", "finish"), ("PartitionAllocator", "abandon")}
+    # It has a scenario for each kind of consumer.
+    awaitables -= {("kiel", "consume_until_closed")}
     # Its concurrent.futures.Future cannot be cancelled, which tests/blocking checks.
     awaitables -= {("BlockingProducer", "produce"), ("BlockingProducer", "try_produce")}
     assert awaitables - {(each.kind, name) for each in SCENARIOS for name in each.covers} == set()
