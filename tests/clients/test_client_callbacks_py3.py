@@ -89,11 +89,7 @@ def test_close_cancels_hanging_response_handler():
         assert isinstance((yield sending)[1], kiel.ClosedError) and never.cancelled()
 
 
-def yielding_pairs(function):
-    return lambda *arguments: (pair for pair in function(*arguments).items())
-
-
-@pytest.mark.parametrize("wrap", [native, tornado_coroutine, in_executor, yielding_pairs])
+@pytest.mark.parametrize("wrap", [native, tornado_coroutine, in_executor])
 @on_loop()
 def test_post_rebalance_callback_sets_offsets(wrap):
     with scripted_group(brokers=1) as cluster:

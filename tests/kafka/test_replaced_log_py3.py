@@ -25,8 +25,11 @@ pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.timeout(300)]
 WORKER = """
 import asyncio, json, sys
 import kiel
-from kiel.coordination.offsets import commit_tags
-from kiel.coordination.starts import group_start
+try:
+    from kiel.coordination.offsets import commit_tags
+    from kiel.coordination.starts import group_start
+except ImportError:  # the earlier version
+    from kiel.coordination import commit_tags, group_start
 
 async def main(brokers, topic, options, uses_process, values, stuck):
     handled = []
