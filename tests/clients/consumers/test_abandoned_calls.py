@@ -333,3 +333,17 @@ def test_run_sync_and_overrides_read_their_results():
         assert [loop.run_sync(lambda: consumer.consume("t", **options)) for _ in range(2)] == [[4], [6]]
         loop.run_sync(consumer.close)
     loop.close()
+
+
+@on_loop()
+def test_result_that_is_read_after_an_acknowledging_close_is_handled_once(cluster):
+    consumer = yield connected(kiel.ManagedConsumer(cluster.brokers, "g", ["t"]))
+    call = consumer.consume("t", timeout_ms=LONG_MS)
+    yield completion(call)
+    closing = consumer.close(acknowledge=True)
+    handled = yield call
+    yield closing
+    successor = yield connected(kiel.ManagedConsumer(cluster.brokers, "g", ["t"]))
+    handled += yield successor.consume("t", timeout_ms=LONG_MS)
+    yield successor.close()
+    assert handled == [0, 1, 2]
