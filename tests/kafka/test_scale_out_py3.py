@@ -34,7 +34,7 @@ class MixedGroup:
 
     async def add_member(self):
         settings = dict(membership_protocol=kiel.RoundRobinProtocol, connect_in_background=True)
-        consumer = kiel.ManagedConsumer(self._brokers, self.name, [self.name], **settings)
+        consumer = kiel.ManagedConsumer(self._brokers, self.name, [self.name], auto_offset_reset="latest", **settings)
         running = consumer.process(lambda record: self._handled.add((record.partition, record.offset)))
         self._stack.push_async_callback(lambda: asyncio.gather(consumer.close(), running))
         self.consumers.append(consumer)
