@@ -6,6 +6,7 @@ import pytest
 
 import kiel
 from tests.support.old_kafka import OldKafka
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -38,11 +39,13 @@ def test_job_stores_every_record(server, ending):
         if ending == "close":
             await producer.close()
 
-    async def stored():
+    async def stored(expected):
         await producers.pop().close()
         async with kiel.SingleConsumer(server.bootstrap) as consumer:
-            return sum((await consumer.end_offsets(topic)).values())
+            # A slow broker of Kafka 0.10.2 or later handles the remaining requests after the disconnect.
+            ends = await until(lambda: consumer.end_offsets(topic), accept=lambda ends: sum(ends.values()) >= expected)
+            return sum(ends.values())
 
     for number in range(1, JOBS + 1):
         asyncio.run(job())
-        assert asyncio.run(stored()) == number * RECORDS
+        assert asyncio.run(stored(number * RECORDS)) == number * RECORDS
