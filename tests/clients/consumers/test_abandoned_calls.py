@@ -12,6 +12,7 @@ from tornado.concurrent import Future
 
 import kiel
 from kiel import clock
+from kiel.groups.cooperative import CooperativeStickyProtocol
 from kiel.testing import EmbeddedCluster
 from tests.support.clients import connected, member_of
 from tests.support.loop import on_loop
@@ -347,3 +348,20 @@ def test_result_that_is_read_after_an_acknowledging_close_is_handled_once(cluste
     handled += yield successor.consume("t", timeout_ms=LONG_MS)
     yield successor.close()
     assert handled == [0, 1, 2]
+
+
+@on_loop()
+def test_acknowledging_close_withdraws_unread_batch_while_another_topic_drains(cluster):
+    cluster.create_topic("moving", partitions=2)
+    cluster.produce("moving", "first", partition=0)
+    cluster.produce("moving", "second", partition=1)
+    consumer = yield member_of(cluster, topics=["t", "moving"], membership_protocol=CooperativeStickyProtocol())
+    yield until(lambda: consumer.consume("moving", timeout_ms=LONG_MS))
+    call = consumer.consume("t", timeout_ms=LONG_MS)
+    yield completion(call)
+    other = yield member_of(cluster, topics=["moving"], membership_protocol=CooperativeStickyProtocol())
+    yield until(lambda: consumer._group.member.draining)
+    closing = consumer.close(acknowledge=True)
+    handled = yield call
+    yield [closing, other.close()]
+    assert handled == [] and committed(cluster) == 0
