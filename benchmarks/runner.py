@@ -16,8 +16,9 @@ ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 # A measurement that takes longer is stopped, and has no result.
 LIMIT_SECONDS, SUITE_LIMIT_SECONDS = 60, 1800
 SMOKE_SECONDS, SMOKE_RECORDS = 0.05, 30000
-# The JIT compilers of three new brokers occupy most of a core for over a minute, so three clients run this long first.
-CLUSTER_WARM_UP_SECONDS = 35
+# The JIT compilers of three new brokers compete with the clients for about five minutes of load, and delay all records.
+# Three clients therefore run in turn first, each this many times for this long.
+CLUSTER_WARM_UP_ROUNDS, CLUSTER_WARM_UP_SECONDS = 3, 40
 # Room for batches of 10,000 records. With indexes of the usual 10 MiB a thousand partitions take minutes to fill.
 CONFIG = {"max.message.bytes": 10 * 1024 * 1024, "segment.index.bytes": 64 * 1024}
 
@@ -55,7 +56,7 @@ class Runner:
             if not self._smoke:
                 job = dict(self._job(CLUSTER_2000), seconds=CLUSTER_WARM_UP_SECONDS)
                 with _live_traffic(job):
-                    for client in THREE:
+                    for client in THREE * CLUSTER_WARM_UP_ROUNDS:
                         self._measure(CLUSTER_2000, client, job)
             yield
 
