@@ -12,6 +12,7 @@ from tornado.concurrent import Future
 
 import kiel
 from kiel import clock
+from kiel.clients.consumer import BaseConsumer
 from kiel.groups.cooperative import CooperativeStickyProtocol
 from kiel.testing import EmbeddedCluster
 from tests.support.clients import connected, member_of
@@ -365,3 +366,27 @@ def test_acknowledging_close_withdraws_unread_batch_while_another_topic_drains(c
     handled = yield call
     yield [closing, other.close()]
     assert handled == [] and committed(cluster) == 0
+
+
+class OwnOffsetStore(BaseConsumer):
+    def determine_offsets(self, topic, start=None):
+        self.offsets[topic][0] = 0
+
+    def wind_down(self):
+        self.stored = self.acknowledged.get("t", {}).get(0, 0), self.offsets["t"][0]
+
+
+@on_loop()
+def test_acknowledging_close_withdraws_unread_batch_of_subclass_that_stores_offsets(cluster):
+    consumer = yield connected(OwnOffsetStore(cluster.brokers))
+    (call,) = yield abandoned(consumer)
+    yield consumer.close(acknowledge=True)
+    assert call.result() == [] and consumer.stored == (0, 0)
+
+
+@on_loop()
+def test_acknowledging_close_keeps_unread_batch_that_no_successor_would_deliver(cluster):
+    consumer = yield connected(kiel.SingleConsumer(cluster.brokers, auto_offset_reset="earliest"))
+    (call,) = yield abandoned(consumer)
+    yield consumer.close(acknowledge=True)
+    assert [each.value for each in call.result()] == [0, 1, 2]

@@ -173,3 +173,23 @@ async def test_iterator_that_is_read_one_step_late_stops_repeating(monkeypatch, 
             received.append(earlier.result().value)
         received.append((await call).value)
         assert received == sorted([*repeated, *range(COUNT)])
+
+
+@async_test
+async def test_acknowledging_close_ends_an_iteration_before_its_unread_record():
+    handled, closing = [], []
+
+    def deserialize(data):
+        if not closing:
+            # close() then runs after the record's Future has completed, and before the loop resumes.
+            asyncio.get_running_loop().call_soon(lambda: closing.append(consumer.close(acknowledge=True)))
+        return int(data)
+
+    with EmbeddedCluster(threaded=False) as cluster:
+        cluster.create_topic("t")
+        cluster.produce_many("t", range(COUNT))
+        consumer = await member_of(cluster, deserializer=deserialize)
+        async for record in consumer.records("t"):
+            handled.append(record.value)
+        await asyncio.gather(*closing)
+        assert len(handled) == cluster._store.state.groups["g"].offsets["t", 0][0]
