@@ -193,3 +193,19 @@ async def test_acknowledging_close_ends_an_iteration_before_its_unread_record():
             handled.append(record.value)
         await asyncio.gather(*closing)
         assert len(handled) == cluster._store.state.groups["g"].offsets["t", 0][0]
+
+
+@async_test
+async def test_acknowledging_close_lets_gather_return_an_uncommitted_record():
+    with EmbeddedCluster(threaded=False) as cluster:
+        cluster.create_topic("t")
+        cluster.produce_many("t", range(COUNT))
+        consumer = await member_of(cluster)
+        call, other = consumer.records("t").__anext__(), asyncio.Future()
+        both = asyncio.gather(call, other)
+        await asyncio.wait([call])
+        await consumer.close(acknowledge=True)
+        other.set_result(None)
+        await asyncio.wait([both], timeout=20)
+        assert both.result()[0].value == 0
+        assert cluster._store.state.groups["g"].offsets["t", 0][0] == 0
