@@ -190,8 +190,7 @@ class Outcomes(object):
         log.warning("%s: %d records %s%s: %s", key[0], count, what, since, key[1])
 
     def _schedule_counts(self):
-        # A BlockingProducer's records can fail before its producer has an event loop.
-        if not (self._count_alarm.is_set or self._client.closing or self._client.loop is None):
+        if not (self._count_alarm.is_set or self._client.closing):
             self._count_alarm.set_in(INTERVAL_SECONDS)
 
     def _log_due_counts(self):

@@ -12,10 +12,12 @@ import time
 import weakref
 
 import pytest
+from tornado.ioloop import IOLoop
 
 import kiel
 from kiel.clients import blocking
 from kiel.clients.blocking import producer_thread
+from kiel.clients.blocking.record_future import RecordFuture
 from kiel.web import check_health, instrument
 from tests.support.waiting import block_until
 
@@ -360,3 +362,21 @@ def test_partitioner_that_exits_fails_the_records_and_closes_the_producer(cluste
     with pytest.raises(kiel.DeadlineError, match="1 records"):
         producer.close()
     logbook.expect("stopped the producer's thread")
+
+
+def test_record_that_arrives_as_the_thread_ends_fails_without_a_connection(cluster, monkeypatch):
+    end, loops = producer_thread.ProducerThread._end, []
+
+    def end_after_late_record(thread):
+        thread._inbox.append((late, 1, 0, ()))
+        end(thread)
+        # Where asking for the current IOLoop does not raise here, it creates one.
+        loops.append(IOLoop.current(instance=False))
+
+    monkeypatch.setattr(producer_thread.ProducerThread, "_end", end_after_late_record)
+    with kiel.BlockingProducer(cluster.brokers) as producer:
+        thread = producer._thread()
+        late = RecordFuture(thread, "orders")
+        thread.start()
+    assert isinstance(late.exception(0).cause, kiel.ClosedError)
+    assert own_threads() == [] and loops == [None]
