@@ -100,7 +100,7 @@ lint: $(TOOLS)/stamp
 docs: $(VENV)/docs.stamp
 	$(VENV)/bin/python -m sphinx -W --keep-going -b html docs docs/_build/html
 
-# Needs an idle machine for about an hour. ONLY=name,... reruns some scenarios and keeps the other results.
+# Needs an idle machine for over an hour. ONLY=name,... reruns some scenarios and keeps the other results.
 # ROUNDS=N sets the number of runs per figure.
 bench: $(VENV)/bench.stamp $(VENV)/demo.stamp
 	$(VENV)/bin/python -m benchmarks --save benchmarks/results.json --publish $(if $(ONLY),--only $(ONLY)) $(if $(ROUNDS),--rounds $(ROUNDS))

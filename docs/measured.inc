@@ -45,21 +45,29 @@ Measured on 2027-01-05 with kiel 0.20.0. Fewer than 5 runs were recorded, so thi
 
 .. begin cluster
 
-==============================================  =====  ========  ====================  ====================  ===================
-\                                                kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)                ratio
-==============================================  =====  ========  ====================  ====================  ===================
-Three brokers, 10 records/s (CPU µs/record)     2,400     1,800                 8,000                   490        4.9 (4.4–6.2)
-Three brokers, 10 records/s (p50 ms)              4.3       4.7                    18                   3.8  1.1 (0.98–1.6), tie
-Three brokers, 200 records/s (CPU µs/record)    1,400     1,200                   720                   290        4.7 (3.5–5.7)
-Three brokers, 200 records/s (p50 ms)             4.1       4.6                    20                   2.8        1.5 (1.1–4.6)
-Three brokers, 500 records/s (CPU µs/record)      460       620                   240                   190        2.4 (1.7–3.6)
-Three brokers, 500 records/s (p50 ms)              25        17                    22                   9.8         2.5 (1.3–17)
-Three brokers, 2,000 records/s (CPU µs/record)    100       160                    74                    63        1.6 (1.3–2.5)
-Three brokers, 2,000 records/s (p50 ms)            31        21                    36                    12        2.5 (1.7–3.2)
-Three brokers, 2,000 records/s (p99 ms)            60        84                    72                    39        1.6 (1.1–2.2)
-==============================================  =====  ========  ====================  ====================  ===================
+=========================================================================================  =====  ========  ====================  ====================  ====================
+\                                                                                           kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)                 ratio
+=========================================================================================  =====  ========  ====================  ====================  ====================
+Three brokers, 10 records/s (CPU µs/record)                                                1,600     1,200                 6,700                   330         4.8 (3.9–8.5)
+Three brokers, 10 records/s (p50 ms)                                                         2.9       2.9                    18                   2.3       1.2 (1.041–1.4)
+Three brokers, 200 records/s (CPU µs/record)                                                 960       820                   400                   210         4.5 (4.0–5.3)
+Three brokers, 200 records/s (p50 ms)                                                        2.3       2.2                    17                   2.0   1.1 (0.95–1.4), tie
+Three brokers, 500 records/s (CPU µs/record)                                                 260       620                   230                   180         1.4 (1.1–1.8)
+Three brokers, 500 records/s (p50 ms)                                                         16       2.3                    18                   2.2          7.1 (5.6–11)
+Three brokers, 500 records/s (p99 ms)                                                         36        15                    38                    11         3.5 (2.5–4.2)
+Three brokers, 2,000 records/s (CPU µs/record)                                                77       180                    55                    62  1.3 (0.999–2.2), tie
+Three brokers, 2,000 records/s (p50 ms)                                                       20       9.1                    22                   5.8          3.5 (2.3–13)
+Three brokers, 2,000 records/s (p99 ms)                                                       45        28                    42                    23         1.9 (1.6–5.1)
+Three brokers, 200 records/s, consume_until_closed() on Python 3.13 (CPU µs/record) [1]    1,100       930                                                   1.2 (1.014–1.5)
+Three brokers, 200 records/s, consume_until_closed() on Python 3.13 (p50 ms) [1]             2.4       2.5                                              0.97 (0.81–1.2), tie
+Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (CPU µs/record) [1]     76       180                                                  0.41 (0.33–0.51)
+Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (p50 ms) [1]            20        11                                                     1.9 (1.6–3.3)
+Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (p99 ms) [1]            40        27                                               1.5 (0.68–2.6), tie
+=========================================================================================  =====  ========  ====================  ====================  ====================
 
 Measured on 2027-01-05 with kiel 0.20.0.
+
+[1] Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; aiokafka 0.15.0, tornado 6.6.2, orjson 3.13.0; Python 3.13.16 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 26, model 2).
 
 .. end cluster
 
@@ -299,22 +307,22 @@ Measured on 2027-01-05 with kiel 0.20.0.
 - Bulk consuming (records/s): kiel 7,600,000; aiokafka 810,000; confluent (asyncio) 1,600,000; confluent (blocking) 1,900,000; kafka-python 190,000
 - Bulk producing (records/s): kiel 2,400,000; aiokafka 150,000; confluent (blocking) 1,300,000; kafka-python 53,000
 - Backlog with keys and headers, CPU time (µs/record): kiel 3.2; aiokafka 5.8
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 100; aiokafka 160
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 77; aiokafka 180
 - ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record) [1]: kiel 31; aiokafka 110
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 170; aiokafka 230; confluent (asyncio) 370
 
 **kiel ties**
 
 - Backlog with keys and headers, CPU time (µs/record): kiel 3.2; confluent (asyncio) 3.3; confluent (blocking) 3.6
-- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,400; aiokafka 1,200
+- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 960; aiokafka 820
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 77; confluent (blocking) 62
 - The shop's highest arrival rate (orders/s): kiel 720; aiokafka 1,100
 
 **kiel is slower**
 
-- Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 2,400; aiokafka 1,800; confluent (blocking) 490
-- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,400; confluent (blocking) 290
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 100; confluent (blocking) 63
-- Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 31; aiokafka 21; confluent (blocking) 12
+- Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 1,600; aiokafka 1,200; confluent (blocking) 330
+- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 960; confluent (blocking) 210
+- Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 20; aiokafka 9.1; confluent (blocking) 5.8
 - ``consume_until_closed()`` at 5,000 records/s, median latency (ms) [1]: kiel 16; aiokafka 2.0
 - ``process()``, CPU time (µs/record): kiel 15; aiokafka 11; confluent (asyncio) 9.4; confluent (blocking) 3.9
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 170; confluent (thread) 130; confluent (blocking) 79
