@@ -38,7 +38,8 @@ STORED = "commits"
 STORED_LATE = "commits late"  # The client had already closed the request's connection.
 REBALANCING = "cannot commit during a rebalance:"
 
-_ROUTINE = (CLAIMED, GRANTED, WITHDRAWN, STORED, REBALANCING)
+MUST_REJOIN = "is told to rejoin with"
+_ROUTINE = (CLAIMED, GRANTED, WITHDRAWN, STORED, REBALANCING, MUST_REJOIN)
 
 # `epoch` is the leader epoch of a commit, if its version has one. `batch` numbers a process's batches of
 # consume_until_closed(). A delivery has its own, and a pause the one that an asynchronous deserializer is working on.
@@ -101,6 +102,9 @@ def observe_coordinator(channel, call, response):
                     note(process, kind, tp, each.committed_offset, connection=channel.connection.name, epoch=epoch)
                 elif result.error_code in _REBALANCE_CODES:
                     note(process, REBALANCING, tp, each.committed_offset)
+    elif call.api == "heartbeat" and response.error_code in _REBALANCE_CODES:
+        for tp in sorted(process.granted):
+            note(process, MUST_REJOIN, tp)
     elif call.api == "sync_group" and response.assignment:
         _note_assignment(process, _assigned(response.assignment))
     elif call.api == "consumer_group_heartbeat" and response.assignment is not None:

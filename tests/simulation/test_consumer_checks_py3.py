@@ -91,6 +91,12 @@ def test_idle_offset_must_be_recommitted_until_its_member_closes(closes_at, expe
     assert kinds(commits.idle_offsets_are_recommitted, history_of("a stored 1", conditions=conditions)) == expected
 
 
+@pytest.mark.parametrize("member, expected", [("a", []), ("b", ["offset not recommitted"])])
+def test_idle_offset_need_not_be_recommitted_while_its_member_rejoins(member, expected):
+    history = history_of(f"a stored 1, {member} must_rejoin", conditions=[Condition(commits.RECOMMITS, ("a", 1), 0, 0)])
+    assert kinds(commits.idle_offsets_are_recommitted, history) == expected
+
+
 @pytest.mark.parametrize(
     "script, expected",
     [

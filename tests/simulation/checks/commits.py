@@ -386,10 +386,17 @@ def idle_offsets_are_recommitted(history):
                 elif event.process not in history.subjects(CLOSING, 0, deadline) + history.subjects(
                     FINISHING, 0, deadline
                 ):
-                    # A rebalance that is in progress at the deadline appears in the history only when it ends.
+                    # A rebalance that is in progress at the deadline may appear in the history only when it ends.
                     period = event.time - NOTICE_SECONDS, deadline + NOTICE_SECONDS
-                    if _is_settled(history, partition, event.process, *period):
+                    is_settled = _is_settled(history, partition, event.process, *period)
+                    if is_settled and not _must_rejoin(partition, event.process, *period):
                         yield Violation("offset not recommitted", _describe(partition, event))
+
+
+def _must_rejoin(partition, process, start, end):
+    """Such a rebalance can last for a whole session, if another member has crashed."""
+    told = (each for each in partition.events if each.kind == events.MUST_REJOIN and each.process == process)
+    return any(start <= each.time <= end for each in told)
 
 
 CHECKS = (
