@@ -16,7 +16,6 @@ A Future can also be abandoned without a cancellation, so a result counts as rec
 Tornado's callbacks call ``result()`` and discard the value. They are recognized by the calling frame too.
 """
 
-import inspect
 import sys
 import weakref
 from concurrent.futures import CancelledError
@@ -87,14 +86,6 @@ def _is_multi_failing(variables):
             is_future(each) and (each.cancelled() or each.exception() is not None) for each in children
         )
     return _failing_multis[combined]
-
-
-def is_coroutine_reading(caller):
-    # type: (FrameType) -> bool
-    """Whether an exception from ``result()`` reaches a coroutine. One in a callback would leave its waiters pending."""
-    if caller.f_code.co_name == "run" and caller.f_globals.get("__name__") == "tornado.gen":
-        return True
-    return bool(caller.f_code.co_flags & (inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR))
 
 
 def has_pending_cancellation(task):
@@ -189,19 +180,15 @@ class Handover(Returnable):
     """A Returnable that also returns its result if the awaiting task is cancelled before it resumes.
 
     If the result is a batch, ``offer`` is its Offer until this Future is read.
-    ``check_late_read()`` is called before a coroutine gets a result that was withdrawn, and may raise instead.
     """
 
     offer = None  # type: Optional[Offer]
-    check_late_read = None  # type: Optional[Callable[[], None]]
 
     def result(self, timeout=None):
         # type: (Optional[float]) -> Any
         """Tornado's Future on Python 2.7 accepts `timeout`, and ignores it too."""
         if self.offer is not None and not is_tornado_discarding(sys._getframe(1)):
             self.take_offer()
-        if self.check_late_read is not None and is_coroutine_reading(sys._getframe(1)):
-            self.check_late_read()
         if self._waiting_task is not None:
             self._watch_task(sys._getframe(1))
         return Future.result(self)
@@ -278,8 +265,6 @@ class _Awaiting(object):
             raise asyncio.CancelledError()
         if future.offer is not None:  # asyncio's compiled iterator does not call result()
             future.take_offer()
-        if future.check_late_read is not None:
-            future.check_late_read()
         return next(self._steps)
 
     def send(self, value):

@@ -175,40 +175,8 @@ async def test_iterator_that_is_read_one_step_late_stops_repeating(monkeypatch, 
         assert received == sorted([*repeated, *range(COUNT)])
 
 
-async def read_with_async_for(records, handled):
-    async for record in records:
-        handled.append(record.value)
-
-
-@gen.coroutine
-def read_with_yield(records, handled):
-    handled.append((yield records.__anext__()).value)
-
-
-async def read_with_wait_for(records, handled):
-    handled.append((await asyncio.wait_for(records.__anext__(), 20)).value)
-
-
-async def read_after_completion(records, handled):
-    call = records.__anext__()
-    await asyncio.wait([call])
-    handled.append((await call).value)
-
-
-async def read_beside_a_shield(records, handled):
-    call = records.__anext__()
-    shielded = asyncio.shield(call)
-    try:
-        handled.append((await call).value)
-    finally:
-        await asyncio.wait_for(shielded, 20)
-
-
-@pytest.mark.parametrize(
-    "read", [read_with_async_for, read_with_yield, read_with_wait_for, read_after_completion, read_beside_a_shield]
-)
 @async_test
-async def test_acknowledging_close_ends_an_iteration_before_its_unread_record(read):
+async def test_acknowledging_close_ends_an_iteration_before_its_unread_record():
     handled, closing = [], []
 
     def deserialize(data):
@@ -221,8 +189,8 @@ async def test_acknowledging_close_ends_an_iteration_before_its_unread_record(re
         cluster.create_topic("t")
         cluster.produce_many("t", range(COUNT))
         consumer = await member_of(cluster, deserializer=deserialize)
-        with contextlib.suppress(StopAsyncIteration):
-            await read(consumer.records("t"), handled)
+        async for record in consumer.records("t"):
+            handled.append(record.value)
         await asyncio.gather(*closing)
         assert len(handled) == cluster._store.state.groups["g"].offsets["t", 0][0]
 
@@ -241,3 +209,25 @@ async def test_acknowledging_close_lets_gather_return_an_uncommitted_record():
         await asyncio.wait([both], timeout=20)
         assert both.result()[0].value == 0
         assert cluster._store.state.groups["g"].offsets["t", 0][0] == 0
+
+
+@pytest.mark.parametrize("acknowledge", [True, False])
+@async_test
+async def test_records_requested_ahead_are_readable_after_close(acknowledge):
+    ahead, handled = [], set()
+    with EmbeddedCluster(threaded=False) as cluster:
+        cluster.create_topic("t")
+        cluster.produce_many("t", range(COUNT))
+        consumer = await member_of(cluster)
+        records = consumer.records("t")
+        for requests, reads in [(2, 1), (2, 2), (4, 0)]:
+            for _ in range(requests):
+                ahead.append(records.__anext__())
+                await asyncio.wait(ahead)
+            for _ in range(reads):
+                handled.add((await ahead.pop(0)).value)
+        await consumer.close(acknowledge=acknowledge)
+        for call in ahead:
+            handled.add((await call).value)
+        committed = cluster._store.state.groups["g"].offsets["t", 0][0]
+        assert committed > 0 and handled.issuperset(range(committed))
