@@ -428,7 +428,10 @@ class ZooKeeperFaults:
             server.start()
             for tp in world.cluster.partitions():
                 world.cluster.feed(*tp, 1, has_keys=True)
-            world.history.mark(RESTORED, world.cluster.partitions())
+            # A member that has sought beyond the end of the log does not get the new record.
+            seeks = (each for each in world.history.consumer_events if each.kind == events.SOUGHT)
+            passed = {each.tp for each in seeks if each.offset >= world.cluster.state.log(*each.tp).end}
+            world.history.mark(RESTORED, [tp for tp in world.cluster.partitions() if tp not in passed])
             # A member that reconnects before the newer ones would claim its old partitions, and release them again.
             with contextlib.ExitStack() as stack:
                 for client in self._connecting(backup.sessions):
