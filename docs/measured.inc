@@ -1,6 +1,6 @@
 .. begin machine
 
-Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 26, model 2).
+Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end machine
 
@@ -17,29 +17,30 @@ ManagedConsumer (CPU µs/record)             8.0        12  0.65 (0.52–0.88)
 consume_until_closed() (CPU µs/record)      9.9        18  0.54 (0.54–0.78)
 ======================================  =======  ========  ================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2.
 
 .. end consume-loop
 
 .. begin live
 
-=======================================================  ====  ========  ====================  =====  ================
-\                                                        kiel  aiokafka  confluent (blocking)  floor             ratio
-=======================================================  ====  ========  ====================  =====  ================
-500 records/s (CPU µs/record)                             210       760                   160    390     1.3 (1.2–2.1)
-500 records/s (p50 ms)                                     14       1.6                  0.97    1.1       14 (8.3–25)
-500 records/s (p99 ms)                                     25       6.2                   4.0    9.2      6.2 (1.7–16)
-5,000 records/s (CPU µs/record)                            30       110                    43     63  0.69 (0.59–0.94)
-5,000 records/s (p50 ms)                                   16       2.0                   1.2    2.7       13 (8.9–21)
-5,000 records/s (p99 ms)                                   30        11                   9.7     13     3.1 (2.8–7.8)
-500 records/s, consume_until_closed() (CPU µs/record)     230       790                               0.29 (0.27–0.41)
-500 records/s, consume_until_closed() (p50 ms)             14       1.5                                   9.2 (6.9–15)
-5,000 records/s, consume_until_closed() (CPU µs/record)    31       110                               0.28 (0.28–0.33)
-5,000 records/s, consume_until_closed() (p50 ms)           16       2.0                                  8.1 (7.4–8.6)
-5,000 records/s, consume_until_closed() (p99 ms)           30        10                                  2.9 (2.8–3.8)
-=======================================================  ====  ========  ====================  =====  ================
+=======================================================  ====  ========  ====================  =====  =====================
+\                                                        kiel  aiokafka  confluent (blocking)  floor                  ratio
+=======================================================  ====  ========  ====================  =====  =====================
+500 records/s (CPU µs/record)                             100       440                    97    170  1.034 (0.79–1.1), tie
+500 records/s (p50 ms)                                     12      0.64                  0.45   0.51             26 (24–30)
+500 records/s (p99 ms)                                     22       1.3                  0.76   0.89            29 (8.0–32)
+5,000 records/s (CPU µs/record)                            10       120                    53     76       0.19 (0.18–0.26)
+5,000 records/s (p50 ms)                                   12       1.4                  0.74    1.1             17 (13–17)
+5,000 records/s (p99 ms)                                   23       3.8                   2.2    3.7            10 (2.5–12)
+500 records/s, consume_until_closed() (CPU µs/record)     110       440                                    0.25 (0.18–0.29)
+500 records/s, consume_until_closed() (p50 ms)             12      0.62                                          19 (18–19)
+500 records/s, consume_until_closed() (p99 ms)             22       1.0                                          21 (19–26)
+5,000 records/s, consume_until_closed() (CPU µs/record)    14       120                                   0.12 (0.096–0.13)
+5,000 records/s, consume_until_closed() (p50 ms)           13       1.4                                       9.0 (7.7–9.3)
+5,000 records/s, consume_until_closed() (p99 ms)           24       3.9                                       6.0 (5.7–6.8)
+=======================================================  ====  ========  ====================  =====  =====================
 
-Measured on 2027-01-05 with kiel 0.20.0. Fewer than 5 runs were recorded, so this is an estimate.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end live
 
@@ -65,7 +66,7 @@ Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (p50 ms) [
 Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (p99 ms) [1]            40        27                                               1.5 (0.68–2.6), tie
 =========================================================================================  =====  ========  ====================  ====================  ====================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2.
 
 [1] Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; aiokafka 0.15.0, tornado 6.6.2, orjson 3.13.0; Python 3.13.16 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 26, model 2).
 
@@ -73,20 +74,20 @@ Measured on 2027-01-05 with kiel 0.20.0.
 
 .. begin service-cpu
 
-=====================================  ====  ===========  ========  ===================  ==================  ====================  ====================
-\                                      kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)                 ratio
-=====================================  ====  ===========  ========  ===================  ==================  ====================  ====================
-Consume batches                         3.2           14       5.8                  3.3                                       3.6  0.96 (0.91–1.2), tie
-Consume single records                  5.9                    8.7                  120                                       3.5         1.7 (1.4–1.9)
-Run a handler per record                 15                     11                  9.4                                       3.9         3.7 (3.4–3.8)
-Run 100 handlers that each await 1 ms    26                     18                   15                                                   1.7 (1.6–1.7)
-Produce bursts of 1,000                 6.8           15        17                  9.5                  35                   4.3         1.6 (1.5–1.7)
-Produce from 50 tasks that each await    12                     22                                       28                            0.53 (0.51–0.58)
-Produce and await one at a time         170                    230                  370                 130                    79         2.1 (1.9–2.1)
-Produce transactions of ten             100                    130                  170                                        81         1.3 (1.2–1.5)
-=====================================  ====  ===========  ========  ===================  ==================  ====================  ====================
+=====================================  ====  ===========  ========  ===================  ==================  ====================  ================
+\                                      kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)             ratio
+=====================================  ====  ===========  ========  ===================  ==================  ====================  ================
+Consume batches                         2.8           13       5.6                  3.8                                       3.4  0.83 (0.80–0.96)
+Consume single records                  5.6                    8.6                  140                                       4.0     1.4 (1.3–1.6)
+Run a handler per record                 15                     10                  9.3                                       4.3     3.4 (3.3–3.9)
+Run 100 handlers that each await 1 ms    25                     17                   16                                               1.6 (1.4–1.7)
+Produce bursts of 1,000                 6.5           15        16                  8.8                  31                   3.5     1.9 (1.4–1.9)
+Produce from 50 tasks that each await    12                     23                                       29                        0.53 (0.52–0.54)
+Produce and await one at a time         190                    260                  290                 120                    71     2.7 (2.5–2.8)
+Produce transactions of ten              95                    140                  140                                        69     1.4 (1.2–1.4)
+=====================================  ====  ===========  ========  ===================  ==================  ====================  ================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end service-cpu
 
@@ -121,12 +122,14 @@ Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 =============================================  ====  ========  ===================  ==================  ====================  ===================
 \                                              kiel  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)                ratio
 =============================================  ====  ========  ===================  ==================  ====================  ===================
-Produce and await one at a time (p50)          0.24      0.30                 0.36                0.22                  0.16        1.5 (1.4–1.7)
+Produce and await one at a time (p50) [1]      0.27      0.35                 0.28                0.19                  0.13        2.0 (2.0–2.1)
 Produce and consume 200 records/s (p50)        0.82      0.80                 0.67                                            1.2 (0.95–1.5), tie
 Produce 500 records/s over a 20 ms link (p50)    24        32                                                             31     0.76 (0.75–0.78)
 =============================================  ====  ========  ===================  ==================  ====================  ===================
 
 Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+
+[1] Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end latency
 
@@ -135,11 +138,11 @@ Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 =============================================  ====  ===========  ========  ===================  ===================  ================
 \                                              kiel  kiel (pure)  aiokafka  aiokafka (yielding)  confluent (asyncio)             ratio
 =============================================  ====  ===========  ========  ===================  ===================  ================
-Consume in a web server (event-loop lag, p99)   1.2          4.6        63                  8.5                  5.6  0.22 (0.17–0.31)
-Consume in a web server (HTTP response, p99)    2.1          7.6        61                   12                   16  0.17 (0.13–0.41)
+Consume in a web server (event-loop lag, p99)   1.3          4.6        64                  7.7                  4.5  0.30 (0.23–0.31)
+Consume in a web server (HTTP response, p99)    2.4          8.2        63                   11                   12  0.22 (0.20–0.29)
 =============================================  ====  ===========  ========  ===================  ===================  ================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end lag
 
@@ -276,7 +279,7 @@ Kafka 4.4.0, batches of 100 (µs)                  36            42             
 Kafka 4.4.0, live at 100 records/s (µs)        1,600           900                     1.8 (1.018–1.8)
 =============================================  =====  ============  ==========  ======================
 
-Measured on 2027-01-05 with kiel 0.20.0. The clients ran on Python 2.7.18 (no PGO), with tornado 5.1.1, kazoo 2.9.0, python-snappy 0.6.0, crc32c 2.2.post0, kafka-python 2.0.6.
+Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2. The clients ran on Python 2.7.18 (no PGO), with tornado 5.1.1, kazoo 2.9.0, python-snappy 0.6.0, crc32c 2.2.post0, kafka-python 2.0.6.
 
 .. end python27
 
@@ -294,7 +297,7 @@ Catch-up, 100 orders/s (s)                            0.48      0.36     1.3 (0.
 Catch-up on Python 2.7, 50 orders/s (s)    0.50 (0.44–1.1)
 =========================================  ===============  ========  ======================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2.
 
 .. end shop
 
@@ -302,18 +305,17 @@ Measured on 2027-01-05 with kiel 0.20.0.
 
 **kiel is faster**
 
-- Backlog in a web server, p99 event-loop lag (ms): kiel 1.2; aiokafka 63; aiokafka (yielding) 8.5; confluent (asyncio) 5.6
+- Backlog in a web server, p99 event-loop lag (ms): kiel 1.3; aiokafka 64; aiokafka (yielding) 7.7; confluent (asyncio) 4.5
 - ``consume()`` loop over a backlog, CPU time (µs/record): kiel 12; aiokafka 17
 - Bulk consuming (records/s): kiel 7,600,000; aiokafka 810,000; confluent (asyncio) 1,600,000; confluent (blocking) 1,900,000; kafka-python 190,000
 - Bulk producing (records/s): kiel 2,400,000; aiokafka 150,000; confluent (blocking) 1,300,000; kafka-python 53,000
-- Backlog with keys and headers, CPU time (µs/record): kiel 3.2; aiokafka 5.8
+- Backlog with keys and headers, CPU time (µs/record): kiel 2.8; aiokafka 5.6; confluent (asyncio) 3.8; confluent (blocking) 3.4
 - Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 77; aiokafka 180
-- ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record) [1]: kiel 31; aiokafka 110
-- Awaiting each ``produce()``, CPU time (µs/record): kiel 170; aiokafka 230; confluent (asyncio) 370
+- ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 14; aiokafka 120
+- Awaiting each ``produce()``, CPU time (µs/record): kiel 190; aiokafka 260; confluent (asyncio) 290
 
 **kiel ties**
 
-- Backlog with keys and headers, CPU time (µs/record): kiel 3.2; confluent (asyncio) 3.3; confluent (blocking) 3.6
 - Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 960; aiokafka 820
 - Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 77; confluent (blocking) 62
 - The shop's highest arrival rate (orders/s): kiel 720; aiokafka 1,100
@@ -323,11 +325,9 @@ Measured on 2027-01-05 with kiel 0.20.0.
 - Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 1,600; aiokafka 1,200; confluent (blocking) 330
 - Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 960; confluent (blocking) 210
 - Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 20; aiokafka 9.1; confluent (blocking) 5.8
-- ``consume_until_closed()`` at 5,000 records/s, median latency (ms) [1]: kiel 16; aiokafka 2.0
-- ``process()``, CPU time (µs/record): kiel 15; aiokafka 11; confluent (asyncio) 9.4; confluent (blocking) 3.9
-- Awaiting each ``produce()``, CPU time (µs/record): kiel 170; confluent (thread) 130; confluent (blocking) 79
+- ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 13; aiokafka 1.4
+- ``process()``, CPU time (µs/record): kiel 15; aiokafka 10; confluent (asyncio) 9.3; confluent (blocking) 4.3
+- Awaiting each ``produce()``, CPU time (µs/record): kiel 190; confluent (thread) 120; confluent (blocking) 71
 - The shop at 30 orders/s, CPU time (ms/order): kiel 6.8; aiokafka 5.4
-
-[1] Fewer than 5 runs were recorded, so this is an estimate.
 
 .. end summary
