@@ -96,24 +96,24 @@ Measured on 2027-01-05 with kiel 0.20.0.
 =====================================  =========  ===========  ========  ===================  ====================  ============  ===================
 \                                           kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python                ratio
 =====================================  =========  ===========  ========  ===================  ====================  ============  ===================
-Consume                                7,600,000      880,000   810,000            1,600,000             1,900,000       190,000        4.1 (3.9–5.7)
-Consume 1 KiB values                   1,300,000                                                         1,100,000                1.1 (0.71–3.0), tie
-Consume batches of one                 5,200,000      140,000   600,000                                  1,600,000                      3.4 (3.0–4.6)
-Consume transactions of one            3,800,000                                                         1,000,000                      3.7 (3.3–4.1)
-Consume JSON                           1,100,000                260,000                                    380,000                      2.8 (2.7–3.0)
-Consume gzip                           3,500,000                                                           620,000                      5.7 (5.4–6.0)
-Consume snappy                         6,700,000                                                         1,800,000                      3.7 (3.5–5.5)
-Consume lz4                            7,500,000                                                         1,200,000                      6.5 (4.3–7.6)
-Consume zstd                           6,100,000                                                         1,800,000                      3.4 (3.0–6.2)
-Consume over TLS                       4,400,000                                                         1,400,000                      3.3 (1.5–4.1)
-Consume over a 20 ms link              1,300,000                                                         1,100,000                      1.2 (1.1–1.3)
-Produce                                2,400,000      820,000   150,000                                  1,300,000        53,000        1.9 (1.8–2.0)
-Produce over TLS                       2,000,000                                                         1,200,000                      1.7 (1.6–1.9)
-Produce 1 kB values over a 20 ms link    110,000                 35,000                                     40,000                      2.7 (2.6–3.0)
-Produce transactions of 10,000         1,200,000                                                           700,000                      1.7 (1.6–1.7)
+Consume                                9,500,000      960,000   710,000            1,400,000             1,100,000       180,000        6.6 (6.1–9.6)
+Consume 1 KiB values                   1,500,000                                                           900,000                      1.7 (1.1–2.0)
+Consume batches of one                 5,200,000      140,000   550,000                                  1,100,000                      4.7 (3.4–6.5)
+Consume transactions of one            3,600,000                                                         1,000,000                      3.6 (3.5–6.4)
+Consume JSON                           1,100,000                260,000                                    370,000                      3.0 (2.8–3.1)
+Consume gzip                           3,700,000                                                           580,000                      6.4 (6.0–6.4)
+Consume snappy                         6,400,000                                                         1,700,000                      3.7 (3.4–6.5)
+Consume lz4                            7,800,000                                                         1,400,000                      5.6 (4.2–7.5)
+Consume zstd                           6,000,000                                                         1,800,000                      3.4 (3.3–3.6)
+Consume over TLS                       4,800,000                                                         1,800,000                      2.6 (2.1–4.2)
+Consume over a 20 ms link              1,400,000                                                         1,300,000                    1.1 (1.029–1.3)
+Produce                                2,400,000      780,000   160,000                                  1,300,000        44,000        1.8 (1.7–1.9)
+Produce over TLS                       2,000,000                                                         1,100,000                      1.8 (1.7–1.9)
+Produce 1 kB values over a 20 ms link    110,000                 36,000                                     41,000                      2.6 (1.2–2.7)
+Produce transactions of 10,000         1,000,000                                                           580,000                1.8 (0.87–2.3), tie
 =====================================  =========  ===========  ========  ===================  ====================  ============  ===================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end bulk
 
@@ -122,14 +122,14 @@ Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 =============================================  ====  ========  ===================  ==================  ====================  ===================
 \                                              kiel  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)                ratio
 =============================================  ====  ========  ===================  ==================  ====================  ===================
-Produce and await one at a time (p50) [1]      0.27      0.35                 0.28                0.19                  0.13        2.0 (2.0–2.1)
-Produce and consume 200 records/s (p50)        0.82      0.80                 0.67                                            1.2 (0.95–1.5), tie
-Produce 500 records/s over a 20 ms link (p50)    24        32                                                             31     0.76 (0.75–0.78)
+Produce and await one at a time (p50)          0.27      0.35                 0.28                0.19                  0.13        2.0 (2.0–2.1)
+Produce and consume 200 records/s (p50) [1]    0.82      0.80                 0.67                                            1.2 (0.95–1.5), tie
+Produce 500 records/s over a 20 ms link (p50)    24        31                                                             31     0.77 (0.76–0.77)
 =============================================  ====  ========  ===================  ==================  ====================  ===================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-05 with kiel 0.20.0.
 
-[1] Measured on 2027-01-05 with kiel 0.20.0.
+[1] Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end latency
 
@@ -152,13 +152,15 @@ Measured on 2027-01-05 with kiel 0.20.0.
 \                                 kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python             ratio
 ================================  ====  ===========  ========  ===================  ====================  ============  ================
 Import the client (ms)              99                     61                                        5.6                      18 (17–18)
-Consume (peak MiB)                  42           46        52                   92                    88            67  0.80 (0.79–0.93)
-Idle group member (CPU ms/s) [1]   1.6                    1.8                 0.79                                         2.0 (2.0–2.0)
+Consume (peak MiB) [1]              42           48        47                   92                    88            67  0.90 (0.77–0.93)
+Idle group member (CPU ms/s) [2]   1.6                    1.8                 0.79                                         2.0 (2.0–2.0)
 ================================  ====  ===========  ========  ===================  ====================  ============  ================
 
 Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
-[1] Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
+[1] Measured on 2027-01-05 with kiel 0.20.0.
+
+[2] Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
 
 .. end resources
 
@@ -307,8 +309,8 @@ Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2.
 
 - Backlog in a web server, p99 event-loop lag (ms): kiel 1.3; aiokafka 64; aiokafka (yielding) 7.7; confluent (asyncio) 4.5
 - ``consume()`` loop over a backlog, CPU time (µs/record): kiel 12; aiokafka 17
-- Bulk consuming (records/s): kiel 7,600,000; aiokafka 810,000; confluent (asyncio) 1,600,000; confluent (blocking) 1,900,000; kafka-python 190,000
-- Bulk producing (records/s): kiel 2,400,000; aiokafka 150,000; confluent (blocking) 1,300,000; kafka-python 53,000
+- Bulk consuming (records/s): kiel 9,500,000; aiokafka 710,000; confluent (asyncio) 1,400,000; confluent (blocking) 1,100,000; kafka-python 180,000
+- Bulk producing (records/s): kiel 2,400,000; aiokafka 160,000; confluent (blocking) 1,300,000; kafka-python 44,000
 - Backlog with keys and headers, CPU time (µs/record): kiel 2.8; aiokafka 5.6; confluent (asyncio) 3.8; confluent (blocking) 3.4
 - Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 77; aiokafka 180
 - ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 14; aiokafka 120
