@@ -119,17 +119,15 @@ Measured on 2027-01-05 with kiel 0.20.0.
 
 .. begin latency
 
-=============================================  ====  ========  ===================  ==================  ====================  ===================
-\                                              kiel  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)                ratio
-=============================================  ====  ========  ===================  ==================  ====================  ===================
-Produce and await one at a time (p50)          0.27      0.35                 0.28                0.19                  0.13        2.0 (2.0–2.1)
-Produce and consume 200 records/s (p50) [1]    0.82      0.80                 0.67                                            1.2 (0.95–1.5), tie
-Produce 500 records/s over a 20 ms link (p50)    24        31                                                             31     0.77 (0.76–0.77)
-=============================================  ====  ========  ===================  ==================  ====================  ===================
+=============================================  ====  ========  ===================  ==================  ====================  =================
+\                                              kiel  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)              ratio
+=============================================  ====  ========  ===================  ==================  ====================  =================
+Produce and await one at a time (p50)          0.27      0.35                 0.28                0.19                  0.13      2.0 (2.0–2.1)
+Produce and consume 200 records/s (p50)        0.62      0.79                 0.60                                            1.035 (1.012–1.6)
+Produce 500 records/s over a 20 ms link (p50)    24        31                                                             31   0.77 (0.76–0.77)
+=============================================  ====  ========  ===================  ==================  ====================  =================
 
 Measured on 2027-01-05 with kiel 0.20.0.
-
-[1] Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 
 .. end latency
 
@@ -148,19 +146,15 @@ Measured on 2027-01-05 with kiel 0.20.0.
 
 .. begin resources
 
-================================  ====  ===========  ========  ===================  ====================  ============  ================
-\                                 kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python             ratio
-================================  ====  ===========  ========  ===================  ====================  ============  ================
-Import the client (ms)              99                     61                                        5.6                      18 (17–18)
-Consume (peak MiB) [1]              42           48        47                   92                    88            67  0.90 (0.77–0.93)
-Idle group member (CPU ms/s) [2]   1.6                    1.8                 0.79                                         2.0 (2.0–2.0)
-================================  ====  ===========  ========  ===================  ====================  ============  ================
+============================  ====  ===========  ========  ===================  ====================  ============  ================
+\                             kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python             ratio
+============================  ====  ===========  ========  ===================  ====================  ============  ================
+Import the client (ms)         100                     62                                        6.4                      16 (13–18)
+Consume (peak MiB)              42           48        47                   92                    88            67  0.90 (0.77–0.93)
+Idle group member (CPU ms/s)   1.9                    2.4                 0.97                                         2.0 (1.7–2.2)
+============================  ====  ===========  ========  ===================  ====================  ============  ================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
-
-[1] Measured on 2027-01-05 with kiel 0.20.0.
-
-[2] Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end resources
 
@@ -169,15 +163,15 @@ Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
 ===============================================  ================================
 \                                                                            kiel
 ===============================================  ================================
-1,000 handlers of 100 ms (records/s)                          9,800 (9,700–9,900)
-1,000 handlers of 100 ms, Zipf keys (records/s)               1,200 (1,100–1,300)
-Consume 10 partitions (records/s)                9,900,000 (8,900,000–10,000,000)
-Consume 1,000 partitions (records/s)              4,800,000 (4,100,000–5,100,000)
-Produce bursts, unsampled trace (CPU µs/record)                        11 (11–11)
-Produce bursts, sampled trace (CPU µs/record)                          55 (54–56)
+1,000 handlers of 100 ms (records/s)                          9,700 (9,700–9,900)
+1,000 handlers of 100 ms, Zipf keys (records/s)                 1,000 (940–1,000)
+Consume 10 partitions (records/s)                9,300,000 (7,900,000–10,000,000)
+Consume 1,000 partitions (records/s)              4,400,000 (3,300,000–4,600,000)
+Produce bursts, unsampled trace (CPU µs/record)                        11 (11–12)
+Produce bursts, sampled trace (CPU µs/record)                          54 (51–57)
 ===============================================  ================================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end scaling
 
