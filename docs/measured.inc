@@ -177,58 +177,58 @@ Measured on 2027-01-05 with kiel 0.20.0.
 
 .. begin avro
 
-============================  ====  =====================  ======================
-\                             kiel  confluent serializers                   ratio
-============================  ====  =====================  ======================
-Produce dicts (µs)              22                     23  0.96 (0.95–1.015), tie
-Consume dicts (µs)             7.4                     24        0.30 (0.30–0.32)
-Produce pydantic models (µs)    27                     27   0.997 (0.97–1.1), tie
-Consume pydantic models (µs)    12                     35        0.36 (0.33–0.42)
-============================  ====  =====================  ======================
+============================  ====  =====================  =======================
+\                             kiel  confluent serializers                    ratio
+============================  ====  =====================  =======================
+Produce dicts (µs)              22                     22  1.006 (0.95–1.025), tie
+Consume dicts (µs)             7.0                     24         0.29 (0.29–0.30)
+Produce pydantic models (µs)    27                     27  1.025 (0.96–1.040), tie
+Consume pydantic models (µs)    12                     32         0.36 (0.34–0.36)
+============================  ====  =====================  =======================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end avro
 
 .. begin share_group
 
-=====================================  =========  ===============  =====  ===================
-\                                           kiel  confluent-kafka  floor                ratio
-=====================================  =========  ===============  =====  ===================
-limit 10: throughput (records/s)           5,900            2,700               2.2 (2.2–2.3)
-limit 10: CPU time per record (µs)            27               15     16        1.7 (1.5–1.8)
-limit 100: throughput (records/s)        140,000           25,000               5.5 (5.4–6.8)
-limit 100: CPU time per record (µs)          2.6              2.2    1.6  1.2 (0.93–1.2), tie
-limit 500: throughput (records/s)        760,000          260,000               3.0 (2.9–3.1)
-limit 500: CPU time per record (µs)         0.59             0.86            0.68 (0.65–0.70)
-limit 2,000: throughput (records/s)    2,300,000          660,000               3.5 (3.1–3.5)
-limit 2,000: CPU time per record (µs)       0.22             0.71            0.31 (0.31–0.32)
-=====================================  =========  ===============  =====  ===================
+=====================================  =========  ===============  =====  ================
+\                                           kiel  confluent-kafka  floor             ratio
+=====================================  =========  ===============  =====  ================
+limit 10: throughput (records/s)           6,100            2,700            2.3 (2.1–2.4)
+limit 10: CPU time per record (µs)            28               15     17     1.9 (1.7–2.0)
+limit 100: throughput (records/s)        140,000           26,000            5.5 (5.2–6.1)
+limit 100: CPU time per record (µs)          2.7              2.2    1.6     1.2 (1.2–1.3)
+limit 500: throughput (records/s)        830,000          270,000            3.0 (2.9–3.1)
+limit 500: CPU time per record (µs)         0.59             0.81         0.73 (0.70–0.76)
+limit 2,000: throughput (records/s)    2,400,000          700,000            3.5 (2.9–3.8)
+limit 2,000: CPU time per record (µs)       0.23             0.67         0.34 (0.31–0.37)
+=====================================  =========  ===============  =====  ================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end share_group
 
 .. begin browser_streams
 
-========================================================  ====  ===============  ===================
-\                                                         kiel  minimal handler                ratio
-========================================================  ====  ===============  ===================
-SSE, 1,000 pages: CPU time (µs)                             19               24     0.82 (0.57–0.85)
-SSE, 1,000 pages: p99 delay (ms)                            30               36     0.83 (0.34–0.85)
-SSE, 5,000 pages: CPU time (µs)                             20               34     0.57 (0.53–0.91)
-SSE, 5,000 pages: p99 delay (ms)                           110              280     0.38 (0.32–0.98)
-WebSocket, 1,000 pages: CPU time (µs)                       20               38     0.53 (0.36–0.64)
-WebSocket, 1,000 pages: p99 delay (ms)                      32               89     0.36 (0.29–0.74)
-WebSocket, 5,000 pages: CPU time (µs)                       22               43     0.52 (0.39–0.52)
-WebSocket, 5,000 pages: p99 delay (ms)                     120              360     0.35 (0.33–0.38)
-SSE, 1,000 resuming pages: longest live delay (ms)         280              230  1.2 (0.98–1.7), tie
-SSE, 1,000 new pages: longest live delay (ms)              300              190        1.6 (1.3–1.7)
-WebSocket, 1,000 resuming pages: longest live delay (ms)   330              300  1.1 (0.85–1.2), tie
-WebSocket, 1,000 new pages: longest live delay (ms)        330              300  1.1 (0.95–1.3), tie
-========================================================  ====  ===============  ===================
+========================================================  ====  ===============  =====================
+\                                                         kiel  minimal handler                  ratio
+========================================================  ====  ===============  =====================
+SSE, 1,000 pages: CPU time (µs)                             19               22       0.85 (0.77–0.92)
+SSE, 1,000 pages: p99 delay (ms)                            21               24   0.89 (0.42–1.1), tie
+SSE, 5,000 pages: CPU time (µs)                             18               31       0.59 (0.55–0.85)
+SSE, 5,000 pages: p99 delay (ms)                            93              240       0.38 (0.32–0.88)
+WebSocket, 1,000 pages: CPU time (µs)                       20               34       0.57 (0.53–0.66)
+WebSocket, 1,000 pages: p99 delay (ms)                      25               62       0.40 (0.25–0.75)
+WebSocket, 5,000 pages: CPU time (µs)                       20               41       0.50 (0.37–0.53)
+WebSocket, 5,000 pages: p99 delay (ms)                     100              310       0.33 (0.31–0.39)
+SSE, 1,000 resuming pages: longest live delay (ms)         210              160        1.3 (1.024–1.5)
+SSE, 1,000 new pages: longest live delay (ms)              210              140          1.5 (1.2–1.6)
+WebSocket, 1,000 resuming pages: longest live delay (ms)   240              230  1.039 (0.90–1.1), tie
+WebSocket, 1,000 new pages: longest live delay (ms)        270              240        1.2 (1.013–1.3)
+========================================================  ====  ===============  =====================
 
-Measured on 2027-01-04 with kiel 0.18.0, on an unrecorded CPU model.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end browser_streams
 
