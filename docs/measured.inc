@@ -238,27 +238,27 @@ Measured on 2027-01-05 with kiel 0.20.0.
 \                                                        kiel  aiokafka  confluent-kafka  leader election             ratio
 ==============================================  =============  ========  ===============  ===============  ================
 Dead host, longest wait (s)                                30        40               62                   0.75 (0.38–0.75)
-Dead host with fast_failover, longest wait (s)  8.5 (8.0–9.9)                                         8.4
-Slow broker, longest wait (s)                              12       5.9               27                      2.0 (2.0–2.0)
-Slow broker, median wait (s)                              4.8       4.5               18                      1.1 (1.1–1.1)
+Dead host with fast_failover, longest wait (s)  9.3 (8.0–9.8)                                         8.5
+Slow broker, longest wait (s)                              12       6.0               27                      2.0 (2.0–2.0)
+Slow broker, median wait (s)                              4.9       4.5               18                      1.1 (1.1–1.1)
 ==============================================  =============  ========  ===============  ===============  ================
 
-Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end broker_faults
 
 .. begin outage_recovery
 
-=====================================  ====  ========  ===============  ====================
-\                                      kiel  aiokafka  confluent-kafka                 ratio
-=====================================  ====  ========  ===============  ====================
-Awaited produce, 100 requests/s (s)    0.12      0.14             0.17      0.84 (0.81–0.99)
-Produce and flush, 100 requests/s (s)  0.11      0.11             0.13  0.99 (0.75–1.1), tie
-Awaited produce, 500 requests/s (s)     1.1       1.4              1.1     0.99 (0.77–0.997)
-Produce and flush, 500 requests/s (s)  0.53       1.4              1.2      0.45 (0.34–0.59)
-=====================================  ====  ========  ===============  ====================
+=====================================  =====  ========  ===============  ======================
+\                                       kiel  aiokafka  confluent-kafka                   ratio
+=====================================  =====  ========  ===============  ======================
+Awaited produce, 100 requests/s (s)    0.040     0.041            0.053  0.97 (0.77–1.012), tie
+Produce and flush, 100 requests/s (s)    1.1       1.1              1.1       1.003 (1.003–1.2)
+Awaited produce, 500 requests/s (s)    0.097      0.41             0.12  0.77 (0.76–1.004), tie
+Produce and flush, 500 requests/s (s)   0.44      0.83             0.41     1.1 (0.76–1.1), tie
+=====================================  =====  ========  ===============  ======================
 
-Measured on 2027-01-04 with kiel 0.19.0, on AMD EPYC, family 23, model 1.
+Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end outage_recovery
 
