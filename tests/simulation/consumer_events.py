@@ -37,8 +37,8 @@ WITHDRAWN = "is no longer assigned"
 STORED = "commits"
 STORED_LATE = "commits late"  # The client had already closed the request's connection.
 REBALANCING = "cannot commit during a rebalance:"
-
 MUST_REJOIN = "is told to rejoin with"
+
 _ROUTINE = (CLAIMED, GRANTED, WITHDRAWN, STORED, REBALANCING, MUST_REJOIN)
 
 # `epoch` is the leader epoch of a commit, if its version has one. `batch` numbers a process's batches of

@@ -102,9 +102,10 @@ class OffsetResets:
         if beyond_end is not None and timestamp == LATEST:
             # The position stays if the log has grown past it.
             events.note(process, events.RESET, tp, min(offset, beyond_end))
-        is_replay = beyond_end is not None and timestamp == EARLIEST and offset < beyond_end
+        is_log_start = beyond_end is not None and timestamp == EARLIEST
+        is_replay = is_log_start and offset < beyond_end
         # The log may have grown, and retention may have passed the position, since the fetch.
-        has_expired = beyond_end is not None and timestamp == EARLIEST and offset > beyond_end
+        has_expired = is_log_start and offset > beyond_end
         if has_expired or (self._applies(process, tp, timestamp) and not is_replay):
             events.note(process, events.RESET, tp, offset)
             self._found[process, tp].add(offset)
