@@ -7,6 +7,7 @@ import concurrent.futures
 import contextlib
 import http.client
 import os
+import pathlib
 import re
 import signal
 
@@ -15,6 +16,7 @@ import pytest
 from tests.blocking.support_py3 import require
 from tests.docs import blocks
 from tests.support.application_server import Server
+from tests.support.embedded import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
@@ -43,12 +45,12 @@ def order(request, number):
     # Django refuses queries wherever it sees a running event loop.
     producer.health()
     connection.cursor().execute("select 1")
-    return HttpResponse(str(os.getpid()))
+    return HttpResponse("%d\\n" % os.getpid())
 
 
 def flush(request):
     producer.flush()
-    return HttpResponse(str(os.getpid()))
+    return HttpResponse("%d\\n" % os.getpid())
 
 
 urlpatterns = [path("flush", flush), path("<int:number>", order)]
@@ -81,6 +83,22 @@ def fill(**_):
         publish.delay(number)
 """
 
+# Keeps the worker busy after it has sent its response
+BUSY_UNTIL_RELEASED = """
+import time
+
+from django.core.signals import request_finished
+
+
+def wait_for_release(**_):
+    while not os.path.exists("release"):
+        time.sleep(0.01)
+
+
+request_finished.connect(wait_for_release)
+"""
+
+UWSGI_MODES = ["", "--threads=4 --lazy-apps"]
 UNREACHABLE = "no broker could be reached"
 
 
@@ -93,15 +111,23 @@ def assert_stored_once(cluster, count, *others):
     assert sorted(cluster.values("orders"), key=str) == sorted([*others, *range(count)], key=str)
 
 
-def serve_through_outage_and_restart(cluster, server, restart_signal):
-    """Send 3 * COUNT requests to a server with one worker: before, during and after an outage."""
+def start_serving(server):
+    """Start a web server. Return a function that requests a path and returns the worker's process id."""
 
     def get(path):
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
             connection.request("GET", "/%s" % path)
             response = connection.getresponse()
             assert response.status == 200, server.log()
-            return int(response.read())
+            return int(response.readline())
+
+    server.start()
+    port = int(server.wait_for(lambda: re.search(r"127\.0\.0\.1:([1-9]\d*)\s", server.log())).group(1))
+    return get
+
+
+def serve_through_outage_and_restart(cluster, server, restart_signal):
+    """Send 3 * COUNT requests to a server with one worker: before, during and after an outage."""
 
     def order(first):
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
@@ -115,8 +141,7 @@ def serve_through_outage_and_restart(cluster, server, restart_signal):
         except ProcessLookupError:
             return True
 
-    server.start()
-    port = int(server.wait_for(lambda: re.search(r"127\.0\.0\.1:([1-9]\d*)\s", server.log())).group(1))
+    get = start_serving(server)
     order(0)
     get("flush")
     cluster.broker_down()
@@ -139,13 +164,31 @@ def test_gunicorn_stores_each_record_once(cluster, options):
     assert_stored_once(cluster, 3 * COUNT, *["loaded"] * (1 if "--preload" in options else 2))
 
 
-@pytest.mark.parametrize("options", ["", "--threads=4 --lazy-apps"])
-def test_uwsgi_stores_each_record_once(cluster, options):
+def uwsgi_server(source, options):
+    """Return a Server with the documented setting for a graceful SIGTERM."""
     require("pyuwsgi", "django")
-    arguments = "--http-socket=127.0.0.1:0", "--master", "--die-on-term", "--wsgi-file=shop.py", *options.split()
-    with Server(producer_source(cluster) + DJANGO, "-c", "import pyuwsgi; pyuwsgi.run()", *arguments) as server:
+    (hook,) = re.findall("``hook-master-start = (.+?)``", pathlib.Path(ROOT, "docs/blocking.rst").read_text("utf-8"))
+    arguments = "--http-socket=127.0.0.1:0", "--master", "--hook-master-start=" + hook, "--wsgi-file=shop.py"
+    return Server(source, "-c", "import pyuwsgi; pyuwsgi.run()", *arguments, *options.split())
+
+
+@pytest.mark.parametrize("options", UWSGI_MODES)
+def test_uwsgi_stores_each_record_once(cluster, options):
+    with uwsgi_server(producer_source(cluster) + DJANGO, options) as server:
         serve_through_outage_and_restart(cluster, server, signal.SIGHUP)
     assert_stored_once(cluster, 3 * COUNT)
+
+
+@pytest.mark.parametrize("options", UWSGI_MODES)
+def test_uwsgi_worker_that_is_busy_at_sigterm_flushes(cluster, options):
+    with uwsgi_server(producer_source(cluster) + DJANGO + BUSY_UNTIL_RELEASED, options) as server:
+        get = start_serving(server)
+        get(0)
+        os.kill(server.pid, signal.SIGTERM)
+        server.wait_for(lambda: "Gracefully killing worker" in server.log())
+        (server.directory / "release").touch()
+        server.stop()
+    assert_stored_once(cluster, 1)
 
 
 def celery_worker(cluster, *options):
