@@ -13,6 +13,7 @@ from kiel import Producer, cli
 from kiel.clients.record_timestamps import copied_timestamp
 from tests.support.clients import addresses_of
 from tests.support.embedded import ROOT
+from tests.support.waiting import block_until
 
 # These variables would pass the developer's own settings to a command.
 _KIEL_VARIABLES = ("KIEL_BROKERS", "KIEL_CONFIG", "KIEL_PASSWORD")
@@ -72,14 +73,14 @@ def start(home, argv, stdin=subprocess.DEVNULL):
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         stdin=stdin,
-        env=environment(home),
+        env=environment(home, PYTHONFAULTHANDLER="1"),
         preexec_fn=restore_default_sigint,
     )
 
 
 @contextlib.contextmanager
 def at_prompt(home, argv):
-    """Start the command with a terminal as its stdin, and yield its Popen once it asks for confirmation."""
+    """Start the command with a terminal as its stdin, and yield its Popen once it waits for confirmation."""
     keyboard, terminal = os.openpty()
     with open(keyboard, "wb"), open(terminal, "rb") as stdin, start(home, argv, stdin) as command:
         try:
@@ -88,9 +89,20 @@ def at_prompt(home, argv):
                 data = os.read(command.stderr.fileno(), 65536)
                 assert data, shown
                 shown += data
+            # A signal that arrives between Python's last check and the read() system call does not interrupt it.
+            if os.path.exists("/proc/self/stat"):
+                block_until(lambda: _is_sleeping(command.pid))
             yield command
+        except subprocess.TimeoutExpired as error:
+            command.send_signal(signal.SIGABRT)
+            raise AssertionError("the command hangs:\n" + command.communicate()[1].decode()) from error
         finally:
             command.kill()
+
+
+def _is_sleeping(pid):
+    with open("/proc/%d/stat" % pid) as stat:
+        return stat.read().rpartition(") ")[2].startswith("S")
 
 
 def produce_raw_records(cluster, topic, records):
