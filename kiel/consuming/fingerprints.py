@@ -17,6 +17,10 @@ if False:  # Python 2.7 has no typing module.
 # The first version of Fetch that Kafka 0.10 lacks
 KAFKA_0_11_FETCH = 4
 
+# Deleting and recreating a topic takes at least this long, and a partition then grows at most this fast.
+MIN_RECREATE_SECONDS = 0.05
+MAX_RECORDS_PER_SECOND = 1000000
+
 _TAG = re.compile(r" kiel-record=([0-9]{1,19}),([0-9]{1,18}),([0-9a-f]{8})(?= |\Z)")
 
 # The checksum is the CRC-32 of the key and the value. It omits the timestamp, which a format conversion changes.
@@ -29,6 +33,12 @@ def of(columns, index):
     (record,) = columns.records("", 0, "create", index, [columns.values[index]])
     checksum = zlib.crc32(record.value or b"", zlib.crc32(record.key or b""))
     return Fingerprint(record.offset, checksum & 0xFFFFFFFF)
+
+
+def can_refill(offset, seconds):
+    # type: (int, float) -> bool
+    """Return whether a topic could be recreated, and a partition refilled up to `offset`, in this time."""
+    return offset < (seconds - MIN_RECREATE_SECONDS) * MAX_RECORDS_PER_SECOND
 
 
 def tag(fingerprint, committed):

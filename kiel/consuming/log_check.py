@@ -3,13 +3,16 @@
 A reader is suspect once it is assigned, and after a fetch error or a leader change. It then delivers its buffered
 records, and is not fetched until this check has ended. A missing record proves nothing, because compaction and
 retention delete records too.
+
+A deletion fails no fetch if the topic is recreated and refilled during one long poll, or between two fetches. If there
+was time for that, the reader's next records are accepted only after a check.
 """
 
 import collections
 
 from tornado import gen
 
-from kiel import escaping, futures
+from kiel import clock, escaping, futures
 from kiel.constants import MAX_FETCH_BYTES
 from kiel.consuming import fingerprints, offsets, retriable_errors
 from kiel.exc import KielError
@@ -52,8 +55,9 @@ class LogCheck(object):
     @gen.coroutine
     def run(self, readers):
         # type: (List[PartitionReader]) -> Any
-        """Check these suspect readers. Return the KielError of a failed request, or None."""
+        """Check the logs of these readers. Return the KielError of a failed request, or None."""
         stood = {reader: _standing(reader) for reader in readers}
+        started_at = clock.now()
         try:
             outcomes = yield self._compare(readers)
         except KielError as error:
@@ -66,7 +70,7 @@ class LogCheck(object):
         for reader in self._unchanged(stood):
             outcome = outcomes.get(reader, TRUSTED)
             if outcome == TRUSTED:
-                reader.trust_log()
+                reader.trust_log(started_at)
             elif outcome == RETRY:
                 self._fetcher.put_off(reader)
                 self._fetcher.heal()

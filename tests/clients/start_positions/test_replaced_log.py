@@ -52,6 +52,12 @@ def resume(kafka):
     kafka.brokers[0].on("fetch", None)
 
 
+def idle(kafka):
+    """Return a Future of when a whole fetch has waited for records in vain."""
+    count = len(kafka.seen("fetch"))
+    return until(lambda: len(kafka.seen("fetch")) > count + 2)
+
+
 def stored_metadata(kafka):
     return kafka.group(GROUP).offsets["t", 0][1]
 
@@ -112,6 +118,93 @@ def test_running_member_checks_after_a_failed_fetch(logbook, answer):
         yield app.stop()
         assert committed(kafka) == {0: 5} and app.told == []
     expect_replay(logbook)
+
+
+@pytest.mark.parametrize("count", [3, 5], ids=["same length", "longer"])
+@on_loop()
+def test_topic_that_is_refilled_during_one_fetch_is_read_from_its_beginning(logbook, count):
+    with old_cluster() as kafka:
+        app = yield caught_up_member(kafka)
+        yield idle(kafka)
+        replace(kafka, NEW[:count])
+        yield idle(kafka)
+        write(kafka, NEW[count:])
+        yield until(lambda: 15 in app.values)
+        yield app.stop()
+        assert app.values == OLD + NEW and committed(kafka) == {0: 5} and app.told == []
+    expect_replay(logbook)
+
+
+@on_loop()
+def test_topic_that_is_refilled_during_a_pause_is_read_from_its_beginning(logbook):
+    with old_cluster() as kafka:
+        consumer = yield consumer_of(kafka, **SCRIPTED)
+        assert (yield gathered(consumer, "t", 3)) == OLD
+        consumer.pause("t")
+        yield gen.sleep(0.2)
+        replace(kafka)
+        consumer.resume("t")
+        assert (yield gathered(consumer, "t", 5, start=None, seconds=5)) == NEW
+        yield consumer.close()
+    expect_replay(logbook)
+
+
+@on_loop()
+def test_buffered_records_are_delivered_before_those_of_a_refilled_topic(logbook):
+    with old_cluster() as kafka:
+        consumer = yield member_of(kafka, max_poll_records=1)
+        assert (yield gathered(consumer, "t", 1, start=None)) == [1]
+        yield idle(kafka)
+        replace(kafka)
+        yield until(lambda: checks(kafka))
+        assert (yield gathered(consumer, "t", 7, start=None, seconds=5)) == [2, 3] + NEW
+        yield consumer.close()
+    expect_replay(logbook)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+@on_loop()
+def test_records_wait_for_a_check_that_fails_at_first(logbook, is_replaced):
+    with old_cluster() as kafka:
+        app = yield caught_up_member(kafka)
+        yield idle(kafka)
+        broker = kafka.brokers[0]
+        broker.on("fetch", lambda call: HangUp() if checks(kafka) == [call] else broker.usual(call))
+        replace(kafka, NEW, kept=0 if is_replaced else 3)
+        yield until(lambda: 15 in app.values)
+        yield app.stop()
+        assert app.values == OLD + NEW and app.told == [] and len(checks(kafka)) > 1
+    if is_replaced:
+        expect_replay(logbook)
+
+
+@on_loop()
+def test_quiet_partitions_are_checked_only_when_records_arrive_and_are_fetched_once():
+    partitions = range(log_check.MAX_PARTITIONS + 10)
+    with ScriptedCluster(1, KAFKA_0_10) as kafka:
+        kafka.topics = {"t": dict.fromkeys(partitions, 1)}
+        for partition in partitions:
+            write(kafka, [1], partition)
+        consumer = yield member_of(kafka)
+        yield gathered(consumer, "t", len(partitions), start=None)
+        yield idle(kafka)
+        assert checks(kafka) == []
+        for partition in partitions:
+            write(kafka, [2], partition)
+        assert (yield gathered(consumer, "t", len(partitions), start=None)) == [2] * len(partitions)
+        yield consumer.close()
+        checked = [each.partition for call in checks(kafka) for each in call.body.topics[0].partitions]
+        assert sorted(checked) == list(partitions)
+        assert max(len(call.body.topics[0].partitions) for call in checks(kafka)) <= log_check.MAX_PARTITIONS
+
+
+@pytest.mark.parametrize(
+    ("offset", "seconds", "expected"),
+    [(1, 0.04, False), (10, 0.1, True), (10**7, 1.0, False), (10**7, 60.0, True)],
+    ids=["busy", "new topic", "long log", "long pause"],
+)
+def test_only_a_log_that_had_time_to_grow_back_needs_a_check(offset, seconds, expected):
+    assert fingerprints.can_refill(offset, seconds) == expected
 
 
 @on_loop()
