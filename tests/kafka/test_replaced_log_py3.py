@@ -120,8 +120,8 @@ def run(root, program, *arguments):
 @async_test
 async def test_group_reads_all_of_a_recreated_topic(kafka, topics, running_zookeeper, logbook):
     def member(group):
-        # With the default wait, the topic is usually recreated and refilled during one fetch, which reports no error.
-        return grouped_member_of(kafka, running_zookeeper, topic + group, [topic], max_wait_time=1000)
+        # With a long wait, the topic is recreated and refilled during one fetch, which reports no error.
+        return grouped_member_of(kafka, running_zookeeper, topic + group, [topic], max_wait_time=4000)
 
     topic = await topics.create("orders")
     old = ["old %d" % each for each in range(10)]
