@@ -9,6 +9,7 @@ offset in its first field, because a tool may change an offset and keep the meta
 
 import collections
 import re
+import struct
 import zlib
 
 if False:  # Python 2.7 has no typing module.
@@ -25,6 +26,18 @@ _TAG = re.compile(r" kiel-record=([0-9]{1,19}),([0-9]{1,18}),([0-9a-f]{8})(?= |\
 
 # The checksum is the CRC-32 of the key and the value. It omits the timestamp, which a format conversion changes.
 Fingerprint = collections.namedtuple("Fingerprint", ("offset", "checksum"))
+
+# The start of a message, or of the wrapper of compressed ones. A fetch of this size is enough to compare it.
+Header = collections.namedtuple("Header", ("offset", "size", "crc"))
+HEADER = struct.Struct(">qiI")
+
+
+def first_header(span):
+    # type: (Any) -> Optional[Header]
+    """Return the Header of a fetched message set's first message, or None if it has none."""
+    if not span or len(span) < HEADER.size:
+        return None
+    return Header._make(HEADER.unpack_from(span.data, span.start))
 
 
 def of(columns, index):

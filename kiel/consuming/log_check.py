@@ -5,7 +5,8 @@ records, and is not fetched until this check has ended. A missing record proves 
 retention delete records too.
 
 A deletion fails no fetch if the topic is recreated and refilled during one long poll, or between two fetches. If there
-was time for that, the reader's next records are accepted only after a check.
+was time for that, the reader's next records are accepted only after a probe, which fetches just the Header of an
+earlier message. Recompression changes a Header too, so a failed probe only makes the reader suspect.
 """
 
 import collections
@@ -15,17 +16,18 @@ from tornado import gen
 from kiel import clock, escaping, futures
 from kiel.constants import MAX_FETCH_BYTES
 from kiel.consuming import fingerprints, offsets, retriable_errors
+from kiel.consuming.fetch_requests import BOUNDED
 from kiel.exc import KielError
 from kiel.protocol import errors, records
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from kiel.protocol.list_offsets import EARLIEST
 
 if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterator, List, Optional, Tuple  # noqa: F401
+    from typing import Any, Dict, Iterator, List, Mapping, Optional, Tuple, Type, Union  # noqa: F401
 
     from kiel.connection import Connection  # noqa: F401
     from kiel.consuming.fetcher import Fetcher  # noqa: F401
-    from kiel.consuming.fingerprints import Fingerprint  # noqa: F401
+    from kiel.consuming.fingerprints import Fingerprint, Header  # noqa: F401
     from kiel.consuming.partition import PartitionReader  # noqa: F401
     from kiel.consuming.positions import Positions  # noqa: F401
 
@@ -42,6 +44,14 @@ BEYOND_END = "beyond the end"  # The log ends before the position. It could grow
 RETRY = "retry"
 
 
+class ProbeRequest(FetchRequest):
+    """Only these versions return the beginning of a message that exceeds the fetch size (KIP-74)."""
+
+    def last_version(self):
+        # type: () -> int
+        return BOUNDED - 1
+
+
 class LogCheck(object):
     """The checks of one BrokerLoop. Their responses bypass ``handle_fetch_response``, which would deliver them."""
 
@@ -53,9 +63,29 @@ class LogCheck(object):
         self._broker_id = broker_id
 
     @gen.coroutine
+    def probe(self, readers):
+        # type: (List[PartitionReader]) -> Any
+        """Trust the readers whose Header is unchanged. Return the KielError of a failed request, or None."""
+        wanted = {reader: reader.header for reader in readers if reader.header is not None}
+        started_at = clock.now()
+        try:
+            connection = yield self._client.cluster.connection(self._broker_id)
+            fetched = yield _fetch(connection, wanted, fingerprints.HEADER.size, ProbeRequest)
+        except KielError as error:
+            self._fetcher.heal()
+            raise gen.Return(error)
+        for reader, header in wanted.items():
+            if fingerprints.first_header(fetched[reader].records) != header:
+                # It would fail every later probe too.
+                reader.header = None
+            elif not reader.is_suspect:
+                # A suspect reader still needs the check of its last record, because its log may have been truncated.
+                reader.trust_log(started_at)
+
+    @gen.coroutine
     def run(self, readers):
         # type: (List[PartitionReader]) -> Any
-        """Check the logs of these readers. Return the KielError of a failed request, or None."""
+        """Check these suspect readers. Return the KielError of a failed request, or None."""
         stood = {reader: _standing(reader) for reader in readers}
         started_at = clock.now()
         try:
@@ -103,6 +133,7 @@ class LogCheck(object):
             size = _size_needed(data)
             if size is not None:
                 data = (yield _fetch(connection, {reader: fingerprint}, size))[reader]
+            reader.header = fingerprints.first_header(data.records)
             # The ordinary fetch reports any other error, and the reader is then suspect again.
             reaction = errors.lookup(data.error_code).reaction
             if not data.error_code:
@@ -139,15 +170,15 @@ def _standing(reader):
 
 
 @gen.coroutine
-def _fetch(connection, wanted, size):
-    # type: (Connection, Dict[PartitionReader, Fingerprint], int) -> Any
-    """Return {reader: PartitionData} from the offsets of these Fingerprints."""
+def _fetch(connection, wanted, size, request_class=FetchRequest):
+    # type: (Connection, Mapping[PartitionReader, Union[Fingerprint, Header]], int, Type[FetchRequest]) -> Any
+    """Return {reader: PartitionData} from the offsets of these Fingerprints or Headers."""
     by_topic = collections.defaultdict(list)
     for reader, fingerprint in wanted.items():
         asked = FetchPartition(partition=reader.partition, fetch_offset=fingerprint.offset, partition_max_bytes=size)
         by_topic[reader.topic].append(asked)
     topics = [FetchTopic(topic=topic, partitions=partitions) for topic, partitions in by_topic.items()]
-    response = yield connection.send(FetchRequest(max_wait_ms=0, min_bytes=0, topics=topics))
+    response = yield connection.send(request_class(max_wait_ms=0, min_bytes=0, topics=topics))
     found = {(topic.topic, each.partition_index): each for topic in response.responses for each in topic.partitions}
     omitted = PartitionData(error_code=offsets.LEADER_NOT_AVAILABLE)
     raise gen.Return({reader: found.get((reader.topic, reader.partition), omitted) for reader in wanted})

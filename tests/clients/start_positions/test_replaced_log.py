@@ -162,14 +162,15 @@ def test_buffered_records_are_delivered_before_those_of_a_refilled_topic(logbook
     expect_replay(logbook)
 
 
+@pytest.mark.parametrize("failure", [HangUp(), Error(code("REQUEST_TIMED_OUT"))], ids=["disconnect", "error"])
 @pytest.mark.parametrize("is_replaced", [False, True])
 @on_loop()
-def test_records_wait_for_a_check_that_fails_at_first(logbook, is_replaced):
+def test_failed_probe_is_followed_by_a_check(logbook, is_replaced, failure):
     with old_cluster() as kafka:
         app = yield caught_up_member(kafka)
         yield idle(kafka)
         broker = kafka.brokers[0]
-        broker.on("fetch", lambda call: HangUp() if checks(kafka) == [call] else broker.usual(call))
+        broker.on("fetch", lambda call: failure if checks(kafka) == [call] else broker.usual(call))
         replace(kafka, NEW, kept=0 if is_replaced else 3)
         yield until(lambda: 15 in app.values)
         yield app.stop()
@@ -179,12 +180,30 @@ def test_records_wait_for_a_check_that_fails_at_first(logbook, is_replaced):
 
 
 @on_loop()
-def test_quiet_partitions_are_checked_only_when_records_arrive_and_are_fetched_once():
+def test_refilled_topic_is_noticed_before_any_record_was_delivered(logbook):
+    with old_cluster() as kafka:
+        kafka.topics["t"][1] = 1
+        write(kafka, OLD, partition=1)
+        consumer = yield member_of(kafka, max_poll_records=1)
+        (first,) = yield gathered(consumer, "t", 1, start=None, records=True)
+        other = 1 - first.partition
+        yield idle(kafka)
+        replace(kafka, partition=other)
+        yield until(lambda: checks(kafka))
+        found = yield gathered(consumer, "t", 10, start=None, records=True, seconds=5)
+        assert [each.value for each in found if each.partition == other] == OLD + NEW
+        yield consumer.close()
+    expect_replay(logbook)
+
+
+@pytest.mark.parametrize("versions", [KAFKA_0_10, KAFKA_0_10_2], ids=["0.10.0", "0.10.2"])
+@on_loop()
+def test_quiet_partitions_are_probed_only_when_records_arrive_with_one_small_request(versions):
     partitions = range(log_check.MAX_PARTITIONS + 10)
-    with ScriptedCluster(1, KAFKA_0_10) as kafka:
+    with ScriptedCluster(1, versions) as kafka:
         kafka.topics = {"t": dict.fromkeys(partitions, 1)}
         for partition in partitions:
-            write(kafka, [1], partition)
+            write(kafka, [1], partition, padding=2 * log_check.FETCH_BYTES)
         consumer = yield member_of(kafka)
         yield gathered(consumer, "t", len(partitions), start=None)
         yield idle(kafka)
@@ -193,9 +212,32 @@ def test_quiet_partitions_are_checked_only_when_records_arrive_and_are_fetched_o
             write(kafka, [2], partition)
         assert (yield gathered(consumer, "t", len(partitions), start=None)) == [2] * len(partitions)
         yield consumer.close()
-        checked = [each.partition for call in checks(kafka) for each in call.body.topics[0].partitions]
-        assert sorted(checked) == list(partitions)
-        assert max(len(call.body.topics[0].partitions) for call in checks(kafka)) <= log_check.MAX_PARTITIONS
+        (probe,) = checks(kafka)
+        assert [each.partition_max_bytes for each in probe.body.topics[0].partitions] == [16] * len(partitions)
+
+
+@on_loop()
+def test_next_owner_notices_a_topic_that_is_refilled_before_its_first_record(logbook):
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        app = Bearing((yield member_of(kafka)), "t")
+        yield idle(kafka)
+        replace(kafka)
+        yield until(lambda: 15 in app.values)
+        yield app.stop()
+        assert app.values == NEW
+    expect_replay(logbook)
+
+
+@on_loop()
+def test_changed_header_of_the_same_record_repeats_nothing():
+    with old_cluster() as kafka:
+        app = yield caught_up_member(kafka)
+        yield idle(kafka)
+        replace(kafka, OLD + NEW, timestamp=2000)
+        yield until(lambda: 15 in app.values)
+        yield app.stop()
+        assert app.values == OLD + NEW
 
 
 @pytest.mark.parametrize(
