@@ -17,7 +17,7 @@ from kiel import clock, escaping, futures
 from kiel.constants import MAX_FETCH_BYTES
 from kiel.consuming import fingerprints, offsets, retriable_errors
 from kiel.consuming.fetch_requests import BOUNDED
-from kiel.exc import KielError
+from kiel.exc import BrokerConnectionError, KielError
 from kiel.protocol import errors, records
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from kiel.protocol.list_offsets import EARLIEST
@@ -65,22 +65,25 @@ class LogCheck(object):
     @gen.coroutine
     def probe(self, readers):
         # type: (List[PartitionReader]) -> Any
-        """Trust the readers whose Header is unchanged. Return the KielError of a failed request, or None."""
+        """Trust the readers whose Header is unchanged. Return the BrokerConnectionError of the request, or None."""
         wanted = {reader: reader.header for reader in readers if reader.header is not None}
         started_at = clock.now()
         try:
             connection = yield self._client.cluster.connection(self._broker_id)
-            fetched = yield _fetch(connection, wanted, fingerprints.HEADER.size, ProbeRequest)
+            fetched = yield self._fetch(connection, wanted, fingerprints.HEADER.size, ProbeRequest)
         except KielError as error:
+            log.debug("cannot probe the logs of broker %d: %s", self._broker_id, error)
+            for reader in wanted:
+                reader.header = None
             self._fetcher.heal()
-            raise gen.Return(error)
+            # The check that follows reports any other error.
+            raise gen.Return(error if isinstance(error, BrokerConnectionError) else None)
         for reader, header in wanted.items():
             if fingerprints.first_header(fetched[reader].records) != header:
-                # It would fail every later probe too.
                 reader.header = None
             elif not reader.is_suspect:
                 # A suspect reader still needs the check of its last record, because its log may have been truncated.
-                reader.trust_log(started_at)
+                reader.trust_log(started_at, reader.header)
 
     @gen.coroutine
     def run(self, readers):
@@ -89,7 +92,7 @@ class LogCheck(object):
         stood = {reader: _standing(reader) for reader in readers}
         started_at = clock.now()
         try:
-            outcomes = yield self._compare(readers)
+            outcomes, headers = yield self._compare(readers)
         except KielError as error:
             self._fetcher.heal()
             if not retriable_errors.passes(error):
@@ -100,7 +103,7 @@ class LogCheck(object):
         for reader in self._unchanged(stood):
             outcome = outcomes.get(reader, TRUSTED)
             if outcome == TRUSTED:
-                reader.trust_log(started_at)
+                reader.trust_log(started_at, headers.get(reader))
             elif outcome == RETRY:
                 self._fetcher.put_off(reader)
                 self._fetcher.heal()
@@ -117,23 +120,24 @@ class LogCheck(object):
     @gen.coroutine
     def _compare(self, readers):
         # type: (List[PartitionReader]) -> Any
-        """Return {reader: outcome} for those that the broker was asked about."""
+        """Return {reader: outcome} and {reader: Header} for those that the broker was asked about."""
         known = {reader: reader.fingerprint for reader in readers}
         wanted = {reader: fingerprint for reader, fingerprint in known.items() if fingerprint is not None}
         outcomes = {}  # type: Dict[PartitionReader, str]
+        headers = {}  # type: Dict[PartitionReader, Optional[Header]]
         if not wanted:
-            raise gen.Return(outcomes)
+            raise gen.Return((outcomes, headers))
         connection = yield self._client.cluster.connection(self._broker_id)
         if connection.version_for(FetchRequest()) >= fingerprints.KAFKA_0_11_FETCH:
-            raise gen.Return(outcomes)
-        fetched = yield _fetch(connection, wanted, FETCH_BYTES)
+            raise gen.Return((outcomes, headers))
+        fetched = yield self._fetch(connection, wanted, FETCH_BYTES)
         out_of_range = {}
         for reader, fingerprint in wanted.items():
             data = fetched[reader]
             size = _size_needed(data)
             if size is not None:
-                data = (yield _fetch(connection, {reader: fingerprint}, size))[reader]
-            reader.header = fingerprints.first_header(data.records)
+                data = (yield self._fetch(connection, {reader: fingerprint}, size))[reader]
+            headers[reader] = fingerprints.first_header(data.records)
             # The ordinary fetch reports any other error, and the reader is then suspect again.
             reaction = errors.lookup(data.error_code).reaction
             if not data.error_code:
@@ -145,7 +149,7 @@ class LogCheck(object):
                 out_of_range[reader] = fingerprint
         if out_of_range:
             outcomes.update((yield self._compare_with_log_starts(out_of_range)))
-        raise gen.Return(outcomes)
+        raise gen.Return((outcomes, headers))
 
     @gen.coroutine
     def _compare_with_log_starts(self, out_of_range):
@@ -162,26 +166,28 @@ class LogCheck(object):
                 outcomes[reader] = TRUSTED if fingerprint.offset < start.offset else BEYOND_END
         raise gen.Return(outcomes)
 
+    @gen.coroutine
+    def _fetch(self, connection, wanted, size, request_class=FetchRequest):
+        # type: (Connection, Mapping[PartitionReader, Union[Fingerprint, Header]], int, Type[FetchRequest]) -> Any
+        """Return {reader: PartitionData} from the offsets of these Fingerprints or Headers."""
+        by_topic = collections.defaultdict(list)
+        for reader, fingerprint in wanted.items():
+            offset = fingerprint.offset
+            asked = FetchPartition(partition=reader.partition, fetch_offset=offset, partition_max_bytes=size)
+            by_topic[reader.topic].append(asked)
+        topics = [FetchTopic(topic=topic, partitions=partitions) for topic, partitions in by_topic.items()]
+        # A link that is fast enough for an ordinary fetch must be fast enough for this one.
+        timeout_ms = self._client.max_wait_time + self._client.request_timeout_ms
+        response = yield connection.send(request_class(max_wait_ms=0, min_bytes=0, topics=topics), timeout_ms)
+        found = {(topic.topic, each.partition_index): each for topic in response.responses for each in topic.partitions}
+        omitted = PartitionData(error_code=offsets.LEADER_NOT_AVAILABLE)
+        raise gen.Return({reader: found.get((reader.topic, reader.partition), omitted) for reader in wanted})
+
 
 def _standing(reader):
     # type: (PartitionReader) -> Tuple[Any, ...]
     """An outcome applies only while these stay the same."""
     return reader.progress.moves, reader.buffer.fetch_offset, reader.leader.loop
-
-
-@gen.coroutine
-def _fetch(connection, wanted, size, request_class=FetchRequest):
-    # type: (Connection, Mapping[PartitionReader, Union[Fingerprint, Header]], int, Type[FetchRequest]) -> Any
-    """Return {reader: PartitionData} from the offsets of these Fingerprints or Headers."""
-    by_topic = collections.defaultdict(list)
-    for reader, fingerprint in wanted.items():
-        asked = FetchPartition(partition=reader.partition, fetch_offset=fingerprint.offset, partition_max_bytes=size)
-        by_topic[reader.topic].append(asked)
-    topics = [FetchTopic(topic=topic, partitions=partitions) for topic, partitions in by_topic.items()]
-    response = yield connection.send(request_class(max_wait_ms=0, min_bytes=0, topics=topics))
-    found = {(topic.topic, each.partition_index): each for topic in response.responses for each in topic.partitions}
-    omitted = PartitionData(error_code=offsets.LEADER_NOT_AVAILABLE)
-    raise gen.Return({reader: found.get((reader.topic, reader.partition), omitted) for reader in wanted})
 
 
 def _size_needed(data):

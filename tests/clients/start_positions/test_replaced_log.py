@@ -179,6 +179,64 @@ def test_failed_probe_is_followed_by_a_check(logbook, is_replaced, failure):
         expect_replay(logbook)
 
 
+@pytest.mark.parametrize("failure", [HangUp(), Error(code("REQUEST_TIMED_OUT"))], ids=["disconnect", "error"])
+@on_loop()
+def test_probe_that_always_fails_does_not_stall_a_slow_link(failure):
+    def answer(call):
+        is_probe = call.body.topics[0].partitions[0].partition_max_bytes == fingerprints.HEADER.size
+        return failure if is_probe else Late(2 * fingerprints.MIN_RECREATE_SECONDS)
+
+    with old_cluster() as kafka:
+        app = yield caught_up_member(kafka)
+        yield idle(kafka)
+        kafka.brokers[0].on("fetch", answer)
+        write(kafka, [4])
+        yield until(lambda: len(app.values) > 3)
+        yield app.stop()
+        assert app.values == [1, 2, 3, 4] and app.told == []
+
+
+@on_loop()
+def test_broker_that_supports_no_probe_delivers_records():
+    with old_cluster(versions=dict(KAFKA_0_10, fetch=(3, 3))) as kafka:
+        app = yield caught_up_member(kafka)
+        yield idle(kafka)
+        write(kafka, [4])
+        yield until(lambda: len(app.values) > 3)
+        yield app.stop()
+        assert app.values == [1, 2, 3, 4] and app.told == []
+
+
+@on_loop()
+def test_probe_and_check_have_the_timeout_of_a_fetch(logbook):
+    with old_cluster() as kafka:
+        consumer = yield consumer_of(kafka, **dict(SCRIPTED, request_timeout_ms=400, max_wait_time=3000))
+        assert (yield gathered(consumer, "t", 3)) == OLD
+        consumer.pause("t")
+        kafka.brokers[0].on("fetch", lambda call: Late(0.6) if call in checks(kafka) else None)
+        yield gen.sleep(0.2)
+        replace(kafka)
+        consumer.resume("t")
+        assert (yield gathered(consumer, "t", 5, start=None, seconds=10)) == NEW
+        yield consumer.close()
+    expect_replay(logbook)
+
+
+@on_loop()
+def test_idle_partition_is_still_probed_after_a_check(logbook):
+    with old_cluster() as kafka:
+        app = yield caught_up_member(kafka)
+        yield idle(kafka)
+        kafka.brokers[0].on("fetch", [HangUp()])
+        yield until(lambda: checks(kafka))
+        yield idle(kafka)
+        replace(kafka)
+        yield until(lambda: 15 in app.values)
+        yield app.stop()
+        assert app.values == OLD + NEW
+    expect_replay(logbook)
+
+
 @on_loop()
 def test_refilled_topic_is_noticed_before_any_record_was_delivered(logbook):
     with old_cluster() as kafka:
@@ -456,6 +514,21 @@ def test_seek_during_the_check_stands(offset):
         consumer.seek("t", 0, offset)
         assert (yield gathered(consumer, "t", 5 - offset, start=None)) == NEW[offset:]
         yield consumer.close()
+
+
+@on_loop()
+def test_seek_during_the_check_leaves_nothing_to_probe():
+    with old_cluster() as kafka:
+        yield run_member(kafka, 3)
+        kafka.brokers[0].on("fetch", [Late(0.5)])
+        consumer = yield member_of(kafka)
+        yield until(lambda: checks(kafka))
+        consumer.seek("t", 0, 3)
+        yield idle(kafka)
+        replace(kafka)
+        assert (yield gathered(consumer, "t", 2, start=None, seconds=5)) == NEW[3:]
+        yield consumer.close()
+        assert len(checks(kafka)) == 1
 
 
 @on_loop()
