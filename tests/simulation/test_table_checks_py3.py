@@ -80,6 +80,13 @@ def test_older_value_or_absence_without_a_tombstone_is_rejected(later, is_newer)
     assert violations(tables.keys_never_go_back, snapshots=snapshots) == ["key went back"] * (not is_newer)
 
 
+@pytest.mark.parametrize("warned_at, expected", [(61, []), (59, ["key went back"]), (-1, ["key went back"])])
+def test_deleted_key_may_go_back_only_after_the_warning_of_a_slow_reload(monkeypatch, warned_at, expected):
+    monkeypatch.setattr(WRITES[4], "removed_at", 60)
+    snapshots = [Snapshot(5, contents(tea=3)), Snapshot(61, contents(tea=2))]
+    assert violations(tables.keys_never_go_back, snapshots=snapshots, warned_at=warned_at) == expected
+
+
 @pytest.mark.parametrize("removed_at, expected", [(6, []), (8, ["key went back"])])
 def test_aborted_value_may_be_undone_only_after_compaction(monkeypatch, removed_at, expected):
     monkeypatch.setattr(WRITES[3], "removed_at", removed_at)

@@ -30,6 +30,8 @@ def _numbers(run, reader, snapshot, key):
     The removal of a record, by compaction or retention, also uncovers the key's value in another partition.
     Manual: "If the key has an old value in another partition, that is then its only record".
     Manual: "Compaction also removes aborted records, so a reload can restore the key's previous value".
+    A reload that outlasts delete.retention.ms can miss a tombstone.
+    Manual: "nor because a reload was slow; it logs a warning for that".
     """
     value = snapshot.contents.get(key)
     writes = run.by_key.get((snapshot.contents[INCARNATION], key), ())
@@ -41,7 +43,8 @@ def _numbers(run, reader, snapshot, key):
     covers = [
         each for each in removed if any(each.state == ABORTED or each.partition != other.partition for other in found)
     ]
-    return [each.number for each in found + covers]
+    missed = [each for each in removed if found and each.value is None and each.removed_at <= reader.warned_at]
+    return [each.number for each in found + covers + missed]
 
 
 def _missing(run, reader, snapshot, writes):
