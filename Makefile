@@ -1,5 +1,5 @@
 # make demo, shop, dashboard, workers and test require Python 3.8 or later (PYTHON=...), and make lint and check 3.10.
-# Real Kafka requires Java 17 and Maven. docs/contributing.rst lists the targets and the other programs that tests use.
+# Real Kafka requires Java 25 and Maven. docs/contributing.rst lists the targets and the other programs that tests use.
 PYTHON ?= python3
 VENV := .venv
 TOOLS := .tools
@@ -149,9 +149,11 @@ $(VENV)/demo.stamp: $(SOURCES) examples/requirements.txt | $(VENV)/stamp
 	$(INSTALL) --no-deps -r examples/requirements.txt
 	touch $@
 
+# These lack wheels for Python 3.15 on some platforms, so only CI compiles them. orjson then requires Rust.
+FROM_SOURCE := $(if $(CI),lz4 orjson)
 $(VENV)/test.stamp: $(SOURCES) tests/requirements.txt examples/requirements.txt | $(VENV)/stamp
 	@echo "Installing the test dependencies and compiling kiel's extensions ..."
-	$(INSTALL) --editable ".$(if $(shell command -v krb5-config),[gssapi])" -r tests/requirements.txt
+	$(INSTALL) --editable ".$(if $(shell command -v krb5-config),[gssapi])" -r tests/requirements.txt $(FROM_SOURCE)
 	$(INSTALL) --no-deps -r examples/requirements.txt
 	touch $@
 

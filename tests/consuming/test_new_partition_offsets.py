@@ -34,10 +34,8 @@ def without_timestamps(error):
 
 
 def failing_at(failing_timestamp):
-    return (
-        lambda timestamp, earlier_lookups: DISCONNECTED
-        if timestamp == failing_timestamp
-        else log_of(1, 2)(timestamp, earlier_lookups)
+    return lambda timestamp, earlier_lookups: (
+        DISCONNECTED if timestamp == failing_timestamp else log_of(1, 2)(timestamp, earlier_lookups)
     )
 
 

@@ -9,7 +9,7 @@ KAFKA = "4.4.0"
 KAFKA_WITH_ZOOKEEPER = "3.9.2"
 # For what Scala the Kafkas were built that have their tools in the server's jar
 SCALA = {"0.8.2.2": "2.11", "0.9.0.1": "2.11", "0.10.2.2": "2.11", "1.1.1": "2.11", "2.8.2": "2.13"}
-COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
+COPY = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
 TRIES, PAUSE_SECONDS, TRY_SECONDS = 3, 5, 900
 POM = """\
 <project xmlns="http://maven.apache.org/POM/4.0.0">
