@@ -127,7 +127,10 @@ def refuse(thread):
 atexit.register(setattr, threading.Thread, "start", refuse)
 """
 
+# Since 3.12, Python warns about every fork of a process that has threads.
 FORK = """
+import warnings
+warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning)
 if os.fork():
     os.wait()
     os._exit(0)
