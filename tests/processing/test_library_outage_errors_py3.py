@@ -30,9 +30,7 @@ from tests.support.waiting import until
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.real_time,
-    pytest.mark.skipif(
-        not (3, 10) <= sys.version_info[:2] <= (3, 14), reason="the libraries are installed on Python 3.10 to 3.14"
-    ),
+    pytest.mark.skipif(sys.version_info < (3, 10), reason="the libraries require Python 3.10"),
 ]
 
 TABLE = Path(__file__).parents[2] / "docs" / "outage_errors.inc"
