@@ -28,12 +28,19 @@ shared = curdoc().session_context.server_context
 shared.producer.produce(%r, len(shared.orders))
 curdoc().add_root(Div())
 """
-# It wraps the listing's hook, so that only the shutdown can send the last record.
+# It wraps shut_down(), so that only the shutdown can send the last record. Bokeh runs this module twice.
 LAST_RECORD = """
-unload = on_server_unloaded
+load, unload, shut_down = on_server_loaded, on_server_unloaded, kiel.shut_down
+
+def produce_and_shut_down(*parts):
+    producer.produce(%r, "last")
+    return shut_down(*parts)
+
+def on_server_loaded(server_context):
+    kiel.shut_down = produce_and_shut_down
+    load(server_context)
 
 def on_server_unloaded(server_context):
-    producer.produce(%r, "last")
     unload(server_context)
     print("handled:", list(server_context.orders))
 """
