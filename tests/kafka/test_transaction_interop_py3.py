@@ -1,6 +1,7 @@
 """kiel, the Java client and librdkafka read each other's transactions and resume from each other's offsets."""
 
 import asyncio
+import inspect
 
 import pytest
 
@@ -95,7 +96,7 @@ async def run_steps(steps, topic, writers):
         call = (step,) if isinstance(step, str) else ("write", topic, step)
         method = getattr(writers[name], call[0])
         arguments = ("%s-%s" % (topic, name),) + call[1:]
-        await (method(*arguments) if asyncio.iscoroutinefunction(method) else in_thread(method, *arguments))
+        await (method(*arguments) if inspect.iscoroutinefunction(method) else in_thread(method, *arguments))
 
 
 @pytest.mark.parametrize("a, b", [("kiel", "kiel"), ("kiel", "java"), ("librdkafka", "kiel"), ("java", "librdkafka")])

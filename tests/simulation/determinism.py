@@ -1,6 +1,6 @@
 """Replaces every source of nondeterminism in the process for the duration of a run.
 
-String hashes are the exception: ``__main__`` restarts the interpreter with a fixed PYTHONHASHSEED.
+String hashes are the exception: ``command_line`` restarts the interpreter with a fixed PYTHONHASHSEED.
 """
 
 import asyncio
