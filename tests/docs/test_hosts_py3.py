@@ -28,17 +28,13 @@ shared = curdoc().session_context.server_context
 shared.producer.produce(%r, len(shared.orders))
 curdoc().add_root(Div())
 """
-# It wraps shut_down(), so that only the shutdown can send the last record. Bokeh runs this module twice.
+# It wraps the listing's functions, so that only the shutdown can send the last record.
 LAST_RECORD = """
-load, unload, shut_down = on_server_loaded, on_server_unloaded, kiel.shut_down
+follow_until_closed, unload = follow, on_server_unloaded
 
-def produce_and_shut_down(*parts):
+async def follow(orders):
+    await follow_until_closed(orders)
     producer.produce(%r, "last")
-    return shut_down(*parts)
-
-def on_server_loaded(server_context):
-    kiel.shut_down = produce_and_shut_down
-    load(server_context)
 
 def on_server_unloaded(server_context):
     unload(server_context)
