@@ -40,6 +40,17 @@ def on_server_unloaded(server_context):
     unload(server_context)
     print("handled:", list(server_context.orders))
 """
+# The application stops its own server, with a record still unsent.
+OWN_STOP = """
+import signal
+follow_until_closed = follow
+
+async def follow(orders):
+    await producer.connect()
+    producer.produce(%r, "last")
+    %s
+    await follow_until_closed(orders)
+"""
 # It runs each line of its input as a cell, and interrupts the running cell on SIGUSR1.
 NOTEBOOK = """
 import json, signal, sys
@@ -125,15 +136,21 @@ def host(kafka):
         yield Host(kafka, server, host_packages.directory())
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "SIGINT"])
-@pytest.mark.parametrize("command", ["bokeh", "panel"])
-def test_server_flushes_commits_and_leaves(host, command, number):
+def serve_dashboard(host, command, more_hooks):
+    """Return the server's port."""
     application = pathlib.Path(host.server.directory, "dashboard")
     application.mkdir()
-    (application / "app_hooks.py").write_text(host.listing("on_server_loaded") + LAST_RECORD % host.output)
+    (application / "app_hooks.py").write_text(host.listing("on_server_loaded") + more_hooks)
     (application / "main.py").write_text(SESSION % host.output)
     (port,) = free_ports(1)
     host.start("-m", command, "serve", str(application), "--address=127.0.0.1", "--port=%d" % port)
+    return port
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "SIGINT"])
+@pytest.mark.parametrize("command", ["bokeh", "panel"])
+def test_server_flushes_commits_and_leaves(host, command, number):
+    port = serve_dashboard(host, command, LAST_RECORD % host.output)
     host.wait_until_consuming(range(10))
     for _ in range(2):
         urllib.request.urlopen("http://127.0.0.1:%d/dashboard" % port).close()
@@ -144,6 +161,17 @@ def test_server_flushes_commits_and_leaves(host, command, number):
     assert "handled: %s" % list(range(host.committed())) in host.server.log()
     assert not host.members()
     assert "Traceback" not in host.server.log() and "may " not in host.server.log(), host.server.log()
+
+
+@pytest.mark.parametrize(
+    "stop, status", [("signal.raise_signal(signal.SIGTERM)", 0), ("ioloop.IOLoop.current().stop()", 1)]
+)
+def test_server_that_stops_itself_fails_only_without_a_shutdown(host, stop, status):
+    serve_dashboard(host, "bokeh", OWN_STOP % (host.output, stop))
+    host.wait_for(lambda: not host.server.running)
+    assert host.server.stop() == status, host.server.log()
+    assert ("stopped before kiel shut down" in host.server.log()) == bool(status)
+    assert host.written() == ["last"]
 
 
 def test_interrupted_notebook_cell_leaves_its_group_and_runs_again(host):
