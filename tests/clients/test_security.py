@@ -51,7 +51,7 @@ def used(client, value=None):
 
 @EACH
 @on_loop()
-def test_a_client_with_tls_and_sasl(kind, tmpdir, logbook):
+def test_a_client_with_tls_and_sasl(kind, tmpdir):
     """The name that is advertised is the one that the certificate has to be for."""
     authority = Authority(str(tmpdir))
     broker = guarded()
@@ -66,8 +66,6 @@ def test_a_client_with_tls_and_sasl(kind, tmpdir, logbook):
         found = yield used(client, large)
         assert found in (None, [large])
         yield [client.close(), writer.close()]
-    # On Python 2.7 the broker's half tells of clients that go.
-    logbook.allow("error on read")
 
 
 @EACH
