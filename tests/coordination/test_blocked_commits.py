@@ -49,6 +49,8 @@ def test_close_does_not_await_an_unresponsive_zookeeper(kiel_cluster, kiel_zooke
         kiel_cluster.brokers,
         "g",
         ["127.0.0.1:%d" % relay.port],
+        # kazoo's read timeout also makes the session "silent". With this timeout, it comes 5 s after close() begins.
+        zk_session_timeout_ms=30000,
         pre_rebalance_callback=lambda *_: states.append(consumer.allocator.link.session.state),
     )
     try:
