@@ -59,7 +59,7 @@ class Reader(object):
 
 @gen.coroutine
 def create_consume_delete(cluster, readers, names):
-    """Create topics with one record each, consume them and delete them. Return each consumer's retained state."""
+    """Create topics with one record each, consume them and delete them."""
     before = sum(len(reader.values) for reader in readers)
     for name in names:
         cluster.topics[name] = {0: 1}
@@ -75,29 +75,36 @@ def create_consume_delete(cluster, readers, names):
     for _ in range(6):
         yield [reader.consumer.cluster.refresh() for reader in readers]
         yield gen.sleep(0.4)
-    raise gen.Return([container_sizes(reader.consumer) for reader in readers])
+
+
+def growth(consumers, earlier_sizes):
+    """Return {path: (earlier size, size)} for state that grew by more than half an item per topic."""
+    return {
+        path: (earlier[path], size)
+        for consumer, earlier in zip(consumers, earlier_sizes)
+        for path, size in container_sizes(consumer).items()
+        if size - earlier[path] > TOPICS_PER_CYCLE // 2
+    }
 
 
 @gen.coroutine
-def leaked_state(cluster, consumers, by_name):
-    """Run two cycles, and return {path: (size after the first, size after the second)} for state that grew.
-
-    Growth of up to half an item per topic is ignored.
-    """
+def assert_no_leak(cluster, consumers, by_name):
+    """Run two cycles, and wait until the consumers retain no more state than after the first."""
     readers = [Reader(consumer, by_name) for consumer in consumers]
-    sizes = []
-    for cycle in range(2):
-        names = ["come-%d-%d" % (cycle, number) for number in range(TOPICS_PER_CYCLE)]
-        sizes.append((yield create_consume_delete(cluster, readers, names)))
-    yield [reader.stop() for reader in readers]
-    raise gen.Return(
-        {
-            path: (first[path], last[path])
-            for first, last in zip(sizes[0], sizes[-1])
-            for path in last
-            if last[path] - first[path] > TOPICS_PER_CYCLE // 2
-        }
-    )
+    first, second = [["come-%d-%d" % (cycle, number) for number in range(TOPICS_PER_CYCLE)] for cycle in range(2)]
+
+    @gen.coroutine
+    def growth_after_refresh():
+        yield [consumer.cluster.refresh() for consumer in consumers]
+        raise gen.Return(growth(consumers, sizes))
+
+    try:
+        yield create_consume_delete(cluster, readers, first)
+        sizes = [container_sizes(consumer) for consumer in consumers]
+        yield create_consume_delete(cluster, readers, second)
+        yield until(growth_after_refresh, 20, accept=lambda grown: grown == {}, interval=0.4)
+    finally:
+        yield [reader.stop() for reader in readers]
 
 
 @pytest.fixture(autouse=True)
@@ -115,7 +122,7 @@ def test_member_retains_no_state_for_deleted_topics(logbook, members, by_name):
     with ScriptedCluster(brokers=1) as cluster:
         cluster.topics = {"kept": {0: 1}}
         consumers = yield [member_of(cluster, topics=TOPICS, deserializer=int) for _ in range(members)]
-        assert (yield leaked_state(cluster, consumers, by_name)) == {}
+        yield assert_no_leak(cluster, consumers, by_name)
         logbook.allow("does not exist")
 
 
@@ -124,8 +131,5 @@ def test_zookeeper_member_retains_no_state_for_deleted_topics(zookeeper, logbook
     with ScriptedCluster(brokers=1) as cluster:
         cluster.topics = {"kept": {0: 1}}
         consumer = yield grouped_member_of(cluster, zookeeper, next(test_grouped.groups), None, deserializer=int)
-        leaked = yield leaked_state(cluster, [consumer], False)
-        # This holds the times of recent ZooKeeper responses, so its size depends on timing and not on topics.
-        leaked.pop("Session._heard", None)
-        assert leaked == {}
+        yield assert_no_leak(cluster, [consumer], False)
         logbook.allow("does not exist")
