@@ -77,32 +77,33 @@ def create_consume_delete(cluster, readers, names):
         yield gen.sleep(0.4)
 
 
+@gen.coroutine
 def growth(consumers, earlier_sizes):
-    """Return {path: (earlier size, size)} for state that grew by more than half an item per topic."""
-    return {
-        path: (earlier[path], size)
-        for consumer, earlier in zip(consumers, earlier_sizes)
-        for path, size in container_sizes(consumer).items()
-        if size - earlier[path] > TOPICS_PER_CYCLE // 2
-    }
+    """Refresh metadata, and return {path: (earlier size, size)} for state that grew by over half an item per topic."""
+    yield [consumer.cluster.refresh() for consumer in consumers]
+    raise gen.Return(
+        {
+            path: (earlier[path], size)
+            for consumer, earlier in zip(consumers, earlier_sizes)
+            for path, size in container_sizes(consumer).items()
+            if size - earlier[path] > TOPICS_PER_CYCLE // 2
+        }
+    )
+
+
+def topic_names(cycle):
+    return ["come-%d-%d" % (cycle, number) for number in range(TOPICS_PER_CYCLE)]
 
 
 @gen.coroutine
 def assert_no_leak(cluster, consumers, by_name):
-    """Run two cycles, and wait until the consumers retain no more state than after the first."""
+    """Run two cycles, and wait until `growth` finds nothing that the second one left behind."""
     readers = [Reader(consumer, by_name) for consumer in consumers]
-    first, second = [["come-%d-%d" % (cycle, number) for number in range(TOPICS_PER_CYCLE)] for cycle in range(2)]
-
-    @gen.coroutine
-    def growth_after_refresh():
-        yield [consumer.cluster.refresh() for consumer in consumers]
-        raise gen.Return(growth(consumers, sizes))
-
     try:
-        yield create_consume_delete(cluster, readers, first)
+        yield create_consume_delete(cluster, readers, topic_names(0))
         sizes = [container_sizes(consumer) for consumer in consumers]
-        yield create_consume_delete(cluster, readers, second)
-        yield until(growth_after_refresh, 20, accept=lambda grown: grown == {}, interval=0.4)
+        yield create_consume_delete(cluster, readers, topic_names(1))
+        yield until(lambda: growth(consumers, sizes), 20, accept=lambda grown: grown == {}, interval=0.4)
     finally:
         yield [reader.stop() for reader in readers]
 
