@@ -149,11 +149,9 @@ $(VENV)/demo.stamp: $(SOURCES) examples/requirements.txt | $(VENV)/stamp
 	$(INSTALL) --no-deps -r examples/requirements.txt
 	touch $@
 
-# These lack wheels for Python 3.15 on some platforms, so only CI compiles them. orjson then requires Rust.
-FROM_SOURCE := $(if $(CI),lz4 orjson)
 $(VENV)/test.stamp: $(SOURCES) tests/requirements.txt examples/requirements.txt | $(VENV)/stamp
 	@echo "Installing the test dependencies and compiling kiel's extensions ..."
-	$(INSTALL) --editable ".$(if $(shell command -v krb5-config),[gssapi])" -r tests/requirements.txt $(FROM_SOURCE)
+	$(INSTALL) --editable ".$(if $(shell command -v krb5-config),[gssapi])" -r tests/requirements.txt
 	$(INSTALL) --no-deps -r examples/requirements.txt
 	touch $@
 
