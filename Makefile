@@ -57,7 +57,7 @@ test-all:
 	$(MAKE) test-installed test-slow test-pythons
 
 # The quick seeds include those of this test.
-FEW_SEEDS := tests/simulation/test_seeds_py3.py::test_delivery_guarantees_hold_for_a_few_seeds_of_each_workload
+FEW_SEEDS := tests/simulation/test_seeds.py::test_delivery_guarantees_hold_for_a_few_seeds_of_each_workload
 test-slow: test-setup
 	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 --durations 10 -m "not (kafka or release or soak)" $(COMPILED)
 	$(PYTEST) -m "not (sample or release or soak)" --deselect $(FEW_SEEDS)

@@ -137,7 +137,7 @@ def real_time_for_kazoo(virtual_clock, monkeypatch):
 @pytest.fixture(autouse=True)
 def no_inherited_proxy(request):
     """Keep a test and its child processes from using the machine's HTTP proxy, unless it downloads packages."""
-    names = () if request.module.__name__.endswith("test_install_py3") else PROXY_VARIABLES
+    names = () if request.module.__name__.endswith("test_install") else PROXY_VARIABLES
     # Requesting monkeypatch here would undo a test's patches after those of the virtual clock.
     removed = {name: os.environ.pop(name) for name in list(os.environ) if name.lower() in names}
     yield

@@ -31,7 +31,7 @@ if [ $# -gt 0 ]; then
     exit
 fi
 python "$CHECKOUT/.ci/smoke_test.py"
-python "${PYTEST[@]}" tests/examples/test_windows_py3.py tests/shutdown/test_{shut_down,unfinished_close}.py
+python "${PYTEST[@]}" tests/examples/test_windows.py tests/shutdown/test_{shut_down,unfinished_close}.py
 # These are the folders of the release workflow's Windows job.
 python "${PYTEST[@]}" -m "sample and not kafka" \
     tests/{protocol,compression,groups,cluster,producing,consuming,processing,share,metrics}

@@ -1,6 +1,6 @@
 """The broker that coordinates a group goes away, in each way that there is, while the group's members are at work.
 
-The short round with a killed coordinator is in test_group_failover_py3.py. For a classic group whose coordinator
+The short round with a killed coordinator is in test_group_failover.py. For a classic group whose coordinator
 shuts down, it is in test_rolling_upgrade.py.
 """
 import itertools

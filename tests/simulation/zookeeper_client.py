@@ -1,6 +1,6 @@
 """A stand-in for kazoo's client: the real KazooClient, with its threads and its socket replaced by timers.
 
-test_zookeeper_contract_py3.py compares it with kazoo on a real server.
+test_zookeeper_contract.py compares it with kazoo on a real server.
 """
 
 import collections

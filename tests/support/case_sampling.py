@@ -7,9 +7,9 @@ import pytest
 TESTS_PER_FILE = 5
 # These files take seconds, and mainly test log lines or test tools. make test-slow runs them.
 UNSAMPLED_FILES = (
-    "tests/simulation/test_delay_warnings_py3.py",
-    "tests/simulation/test_runner_py3.py",
-    "tests/simulation/test_traces_py3.py",
+    "tests/simulation/test_delay_warnings.py",
+    "tests/simulation/test_runner.py",
+    "tests/simulation/test_traces.py",
     "tests/testing/test_remote.py",
 )
 

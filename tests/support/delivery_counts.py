@@ -1,6 +1,6 @@
 """Raises the delivery count of a share group's records (Python 3)."""
 
-from tests.share.job_queue_py3 import next_batch
+from tests.share.job_queue import next_batch
 
 
 async def raise_delivery_count(queue, deliveries, count):

@@ -6,24 +6,24 @@ from tests.support.kafka import KafkaServers
 
 # These groups take longest. Starting them first keeps all workers busy until the end.
 LONGEST = [
-    "tests/simulation/test_seeds_py3.py",
+    "tests/simulation/test_seeds.py",
     "three_brokers",
     "slow_on_kafka",
     "others_on_kafka",
     "tests/kafka/test_versions.py",
     "secured_kafka",
     "quick_on_kafka",
-    "tests/docs/test_install_py3.py",
+    "tests/docs/test_install.py",
     "tests/protocol/records/test_compiled.py",
-    "tests/cancellation/test_cancellation_py3.py",
-    "tests/programs/test_ordinary_programs_py3.py",
+    "tests/cancellation/test_cancellation.py",
+    "tests/programs/test_ordinary_programs.py",
     "tests/zookeeper/test_allocator.py",
     "tests/kafka/test_zookeeper_ensemble.py",
-    "tests/kafka/test_exactly_once_faults_py3.py",
+    "tests/kafka/test_exactly_once_faults.py",
 ]
 REQUESTED_AT_RUN_TIME = {
-    "tests/kafka/test_share_faults_py3.py": "three_brokers",
-    "tests/cancellation/test_cancellation_py3.py": "others_on_kafka",
+    "tests/kafka/test_share_faults.py": "three_brokers",
+    "tests/cancellation/test_cancellation.py": "others_on_kafka",
 }
 
 

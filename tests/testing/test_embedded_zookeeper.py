@@ -1,4 +1,4 @@
-"""EmbeddedZooKeeper's API and invalid input. tests/simulation/test_zookeeper_contract_py3.py tests its znode rules."""
+"""EmbeddedZooKeeper's API and invalid input. tests/simulation/test_zookeeper_contract.py tests its znode rules."""
 
 import contextlib
 import os

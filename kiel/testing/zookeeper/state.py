@@ -1,6 +1,6 @@
 """A ZooKeeper server without sockets or a clock: sessions, watches and requests, which are kazoo's request objects.
 
-EmbeddedZooKeeper and kiel's fault simulation both run it. tests/simulation/test_zookeeper_contract_py3.py confirms its
+EmbeddedZooKeeper and kiel's fault simulation both run it. tests/simulation/test_zookeeper_contract.py confirms its
 rules on a real server.
 """
 
