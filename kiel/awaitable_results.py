@@ -36,7 +36,7 @@ def as_future(result):
 def _on_event_loop(future):
     # type: (concurrent.futures.Future[Any]) -> Any
     """An executor's Future cannot be awaited, and runs its callbacks on the executor's thread."""
-    raise gen.Return((yield future))
+    return (yield future)
 
 
 def refuse_awaitable(name, result):

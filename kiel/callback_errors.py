@@ -4,8 +4,6 @@ StopIteration and ``gen.Return`` end a Tornado coroutine normally, StopAsyncIter
 CancelledError passes every ``except Exception``.
 """
 
-import sys
-
 from tornado import gen
 
 if False:  # Python 2.7 has no typing module.
@@ -13,11 +11,10 @@ if False:  # Python 2.7 has no typing module.
 
 CANCELLED = ()  # type: Tuple[Type[BaseException], ...]
 _STOPS = (StopIteration,)  # type: Tuple[Type[BaseException], ...]
-if sys.version_info >= (3,):
-    import asyncio
+import asyncio
 
-    CANCELLED = (asyncio.CancelledError,)
-    _STOPS += (StopAsyncIteration,)
+CANCELLED = (asyncio.CancelledError,)
+_STOPS += (StopAsyncIteration,)
 
 # What a synchronous callback may raise. It cannot be cancelled, so a CancelledError is its own failure.
 ANY = (Exception,) + CANCELLED  # type: Tuple[Type[BaseException], ...]

@@ -9,123 +9,54 @@ if False:  # Python 2.7 has no typing module.
     from types import FrameType  # noqa: F401
     from typing import Any, Callable, Iterator, List, Optional  # noqa: F401
 
-if sys.version_info >= (3, 7):
-    import asyncio
-    import contextvars
+import asyncio
+import contextvars
 
-    _current = contextvars.ContextVar("kiel.callback_scope", default=None)  # type: contextvars.ContextVar[object]
+_current = contextvars.ContextVar("kiel.callback_scope", default=None)  # type: contextvars.ContextVar[object]
 
-    def current():
-        # type: () -> object
-        """Return the caller's innermost CallbackScope, or None."""
-        return _current.get()
+def current():
+    # type: () -> object
+    """Return the caller's innermost CallbackScope, or None."""
+    return _current.get()
 
-    def is_in_task():
+def is_in_task():
+    # type: () -> bool
+    return asyncio.current_task() is not None
+
+def run_outside(function, *arguments):
+    # type: (Callable[..., Any], *Any) -> Any
+    """Call `function` as code that no handler or callback has started. It keeps the application's variables."""
+    context = contextvars.Context()
+    for variable, value in contextvars.copy_context().items():
+        if not variable.name.startswith("kiel."):
+            context.run(variable.set, value)
+    return context.run(function, *arguments)
+
+class CallbackScope(object):
+    """Covers one call of a callback, and the coroutines that it starts."""
+
+    @property
+    def is_caller(self):
         # type: () -> bool
-        return asyncio.current_task() is not None
+        return current() is self
 
-    def run_outside(function, *arguments):
+    def run(self, function, *arguments):
         # type: (Callable[..., Any], *Any) -> Any
-        """Call `function` as code that no handler or callback has started. It keeps the application's variables."""
-        context = contextvars.Context()
-        for variable, value in contextvars.copy_context().items():
-            if not variable.name.startswith("kiel."):
-                context.run(variable.set, value)
-        return context.run(function, *arguments)
-
-    class CallbackScope(object):
-        """Covers one call of a callback, and the coroutines that it starts."""
-
-        @property
-        def is_caller(self):
-            # type: () -> bool
-            return current() is self
-
-        def run(self, function, *arguments):
-            # type: (Callable[..., Any], *Any) -> Any
-            token = _current.set(self)
-            try:
-                return function(*arguments)
-            finally:
-                _current.reset(token)
-
-        def run_in_task(self, function, *arguments):
-            # type: (Callable[..., Any], *Any) -> Any
-            """Like ``run``, but also cover the rest of the calling task, which awaits the result."""
-            _current.set(self)
+        token = _current.set(self)
+        try:
             return function(*arguments)
+        finally:
+            _current.reset(token)
 
-        def close(self):
-            # type: () -> None
-            """A context variable needs no cleanup."""
-
-else:
-    from tornado import stack_context
-
-    class _Entered(threading.local):
-        def __init__(self):
-            # type: () -> None
-            self.scopes = [None]  # type: List[Optional[CallbackScope]]
-
-    _entered = _Entered()
-
-    class _StackContext(stack_context.StackContext):
-        """The inherited constructor issues a DeprecationWarning about Tornado 6, which Python 2.7 cannot run."""
-
-        def __init__(self, scope):
-            # type: (CallbackScope) -> None
-            self.context_factory = lambda: scope
-            self.contexts = []  # type: List[CallbackScope]
-            self.active = True
-
-    def current():
-        # type: () -> object
-        return _entered.scopes[-1]
-
-    def is_in_task():
-        # type: () -> bool
-        return False
-
-    def run_outside(function, *arguments):
+    def run_in_task(self, function, *arguments):
         # type: (Callable[..., Any], *Any) -> Any
-        with stack_context.NullContext():
-            _entered.scopes.append(None)
-            try:
-                return function(*arguments)
-            finally:
-                _entered.scopes.pop()
+        """Like ``run``, but also cover the rest of the calling task, which awaits the result."""
+        _current.set(self)
+        return function(*arguments)
 
-    class CallbackScope(object):
-        """Tornado 5 enters a stack context again whenever a coroutine that started in it resumes."""
-
-        _deactivate = None  # type: Optional[Callable[[], None]]
-
-        @property
-        def is_caller(self):
-            # type: () -> bool
-            return current() is self
-
-        def run(self, function, *arguments):
-            # type: (Callable[..., Any], *Any) -> Any
-            with _StackContext(self) as deactivate:
-                self._deactivate = deactivate
-                return function(*arguments)
-
-        run_in_task = run
-
-        def close(self):
-            # type: () -> None
-            if self._deactivate is not None:
-                self._deactivate()
-                self._deactivate = None  # It refers to this scope.
-
-        def __enter__(self):
-            # type: () -> None
-            _entered.scopes.append(self)
-
-        def __exit__(self, *error):
-            # type: (*object) -> None
-            _entered.scopes.pop()
+    def close(self):
+        # type: () -> None
+        """A context variable needs no cleanup."""
 
 
 def is_plain_callback():

@@ -3,15 +3,13 @@
 import logging
 import re
 
-import six
-
 from kiel.exc import text_of
 
 # Characters that can start a line, move the cursor, or change colours or the text direction. Narrow builds of
 # Python 2.7 store valid characters as surrogates.
 _CONTROL_CHARACTERS = re.compile(
-    six.u("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff%s]")
-    % ("" if six.PY2 else r"\ud800-\udfff")
+    "[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff%s]"
+    % (r"\ud800-\udfff")
 )
 
 

@@ -5,7 +5,6 @@ import functools
 import itertools
 import types
 
-import six
 from tornado import gen, ioloop
 from tornado.concurrent import Future
 
@@ -53,7 +52,7 @@ def exc_info(error):
 def exc_info_of(future):
     # type: (Any) -> Any
     """Return the ``exc_info`` of a failed Future. On Python 2, only the Future has the traceback."""
-    return future.exc_info() if six.PY2 else exc_info(future.exception())
+    return exc_info(future.exception())
 
 
 def resolved(result):
@@ -97,8 +96,6 @@ def public_coroutine(function):
     error, for example the ClosedError that follows at shutdown. This discards the outcome of a cancelled call.
     """
     coroutine = gen.coroutine(function)
-    if six.PY2:  # Futures cannot be cancelled there, and keep their tracebacks this way.
-        return coroutine
 
     @functools.wraps(coroutine)
     def call(*args, **kwargs):
@@ -147,7 +144,7 @@ def delegating(function):
                 result = yielded.result() if type(yielded) is Future and yielded.done() else (yield yielded)
             except Exception as error:
                 failure = error
-        raise gen.Return(result)
+        return result
 
     return run
 
@@ -165,7 +162,7 @@ def in_slices(steps):
         if clock.now() >= slice_end:
             yield gen.moment
             slice_end = clock.now() + constants.SLICE_SECONDS
-    raise gen.Return(result)
+    return result
 
 
 def are_taken(steps):
@@ -214,9 +211,9 @@ def first_answer(candidates, ask, patience, close):
         if error is None:
             for loser in racing:
                 loser.add_done_callback(close_late)
-            raise gen.Return((answer, []))
+            return (answer, [])
         failures.append((answer, error))
-    raise gen.Return((None, failures))
+    return (None, failures)
 
 
 @gen.coroutine
@@ -229,7 +226,7 @@ def _first(racing, seconds):
             each.add_done_callback(lambda _: bell.ring())
         yield bell.wait(seconds)
         ended = [each for each in racing if each.done()]
-    raise gen.Return(ended[0] if ended else None)
+    return ended[0] if ended else None
 
 
 def until_set(event, seconds):

@@ -2,12 +2,10 @@
 
 import contextlib
 
-import six
-
 from kiel import exc
 
 # The arguments of `pip install`, where the name is not enough. python-snappy 0.7 does not install on Python 2.7.
-_PIP_ARGUMENTS = {"python-snappy": '--prefer-binary "python-snappy<0.7"'} if six.PY2 else {}
+_PIP_ARGUMENTS = {}
 
 
 @contextlib.contextmanager

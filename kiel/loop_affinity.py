@@ -5,8 +5,7 @@ import os
 import re
 import threading
 
-import six
-from six.moves._thread import get_ident
+from threading import get_ident
 from tornado import ioloop
 from tornado.concurrent import Future
 
@@ -53,23 +52,15 @@ if hasattr(os, "register_at_fork"):
 else:
     process_id = os.getpid
 
-if six.PY3:
-    import asyncio
+import asyncio
 
-    def running():
-        # type: () -> object
-        """Return the running asyncio loop, or None."""
-        try:
-            return asyncio.get_running_loop()
-        except RuntimeError:
-            return None
-
-else:
-
-    def running():
-        # type: () -> object
-        """Return the current IOLoop, or None."""
-        return ioloop.IOLoop.current(instance=False)
+def running():
+    # type: () -> object
+    """Return the running asyncio loop, or None."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
 
 
 def ensure_current():
@@ -120,7 +111,7 @@ class LoopAffinity(object):
         self._threaded = self._running if hasattr(self._running, "_thread_id") else _UnknownThread  # type: Any
         self._thread = threading.current_thread()
         self._process = process_id()
-        new_future = functools.partial(Future, loop=self._running) if six.PY3 else Future  # type: Any
+        new_future = functools.partial(Future, loop=self._running)  # type: Any
         self.new_future = new_future  # type: Callable[[], Future[Any]]
 
     def is_here(self):
@@ -164,11 +155,8 @@ class LoopAffinity(object):
     def is_running(self):
         # type: () -> bool
         """Whether the owning loop is still running, possibly in another thread."""
-        return six.PY3 and self._running.is_running()
+        return self._running.is_running()
 
     def is_running_in_another_thread(self):
         # type: () -> bool
-        if six.PY2:
-            # Tornado 5.1, the last version for Python 2.7, has no public equivalent.
-            return bool(self._running._running) and self._running._thread_ident != get_ident()  # noqa: SLF001
         return self.is_running() and not self.is_running_here()

@@ -1,10 +1,7 @@
 """Signal handlers that run on an event loop: an asyncio loop, or on Python 2.7 an IOLoop."""
 
-from __future__ import absolute_import
-
 import signal
 
-import six
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable  # noqa: F401
@@ -24,9 +21,6 @@ def install_restarting(number, handler):
 def add_handler(loop, number, callback):
     # type: (Any, signal.Signals, Callable[[signal.Signals], None]) -> None
     """Call ``callback(number)`` on the event loop when the signal arrives."""
-    if six.PY2:
-        install_restarting(number, lambda *_: loop.add_callback_from_signal(callback, number))
-        return
     try:
         loop.add_signal_handler(number, callback, number)
     except NotImplementedError:
@@ -37,9 +31,6 @@ def remove_handler(loop, number):
     # type: (Any, signal.Signals) -> None
     """Restore Python's default reaction to the signal."""
     default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
-    if six.PY2:
-        signal.signal(number, default)
-        return
     try:
         loop.remove_signal_handler(number)
     except NotImplementedError:

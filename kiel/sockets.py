@@ -1,15 +1,10 @@
 """Creates sockets that other programs do not inherit."""
 
 import socket
-import sys
 
 
 def tcp_socket(family):
     # type: (int) -> socket.socket
     """Return a socket that ``exec`` closes, as in Tornado's autoreload. That is the default only on Python 3."""
     sock = socket.socket(family, socket.SOCK_STREAM)
-    if sys.version_info < (3,):
-        from tornado.platform.auto import set_close_exec
-
-        set_close_exec(sock.fileno())
     return sock

@@ -1,6 +1,5 @@
 """Limits the memory that the traceback of a stored error keeps alive."""
 
-import six
 
 if False:  # Python 2.7 has no typing module.
     from typing import TypeVar
@@ -15,8 +14,6 @@ def reset_traceback(error):
     On Python 3, each ``raise`` adds its frames to the error's traceback, which keeps them and their variables alive.
     This function's own frame marks where the original traceback begins. An attribute would make the error unpicklable.
     """
-    if six.PY2:
-        return error
     mark = error.__traceback__
     while mark is not None and mark.tb_frame.f_code is not reset_traceback.__code__:
         mark = mark.tb_next
@@ -31,7 +28,6 @@ def reset_traceback(error):
 def without_frames(error):
     # type: (Error) -> Error
     """Return `error` without its traceback and context, whose variables may hold a whole decompressed batch."""
-    if six.PY3:
-        error.__traceback__ = None
-        error.__context__ = None
+    error.__traceback__ = None
+    error.__context__ = None
     return error

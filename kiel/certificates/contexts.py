@@ -2,18 +2,14 @@
 
 import re
 import ssl
-import sys
 import weakref
 
-import six
 from tornado import gen, ioloop
 
 from kiel import settings
 from kiel.certificates.loader import CertificateLoader
 from kiel.exc import ConfigurationError
 
-if sys.version_info < (3,):
-    import imp
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Callable, Optional  # noqa: F401
@@ -57,7 +53,7 @@ def context(name, value, password=None):
         raise ConfigurationError("%s does not support %s; use %s" % (name, ", ".join(shown), ", ".join(OPTIONS)))
     if "keyfile" in value and "certfile" not in value:
         raise ConfigurationError("%s has a keyfile but no certfile; set both" % name)
-    if not isinstance(value.get("ca_password"), (type(None), bytes, six.text_type)):
+    if not isinstance(value.get("ca_password"), (type(None), bytes, str)):
         raise ConfigurationError(
             "%s: ca_password must be a string, not %s" % (name, type(value["ca_password"]).__name__)
         )
@@ -73,14 +69,10 @@ def current(original):
     """Return the SSLContext for a new connection: `original`, or its replacement if its files have changed."""
     loader = _loaders.get(original)
     if loader is not None and loader.is_stale:
-        if sys.version_info < (3,) and imp.lock_held():
-            # The IOLoop may be running during an import. A thread could then never import the PKCS12 library's parts.
-            loader.reload()
-        else:
-            yield ioloop.IOLoop.current().run_in_executor(None, loader.reload)
+        yield ioloop.IOLoop.current().run_in_executor(None, loader.reload)
     latest = (loader and loader.renewed) or original
     _follow_patching(latest)
-    raise gen.Return(latest)
+    return latest
 
 
 def _follow_patching(value):

@@ -2,8 +2,6 @@
 
 import re
 
-import six
-
 from kiel import libraries
 
 if False:  # Python 2.7 has no typing module.
@@ -68,7 +66,7 @@ def _open(data, password, kind, setting):
         raise ValueError("cannot read the PKCS12 %s: %s" % (kind, error))
     except ValueError:
         advice = "the password is wrong or the file is damaged; check" if password else "it requires a password; set"
-        six.raise_from(LockedStoreError("cannot open the PKCS12 %s: %s %s" % (kind, advice, setting)), None)
+        raise LockedStoreError("cannot open the PKCS12 %s: %s %s" % (kind, advice, setting)) from None
     return key, ([] if certificate is None else [certificate]) + others
 
 

@@ -10,10 +10,7 @@ from kiel.cli.command_parser import CommandParser
 from kiel.exc import AuthenticationError, KielError, NoBrokersError
 from kiel.zookeeper.validation import MISPLACED_CHROOT, has_misplaced_chroot
 
-if six.PY3:
-    from kiel.cli.commands import COMMANDS
-else:
-    from kiel.cli.python3 import COMMANDS
+from kiel.cli.commands import COMMANDS
 
 
 def parser():

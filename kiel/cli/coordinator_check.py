@@ -58,7 +58,7 @@ def check(address, settings, broker_count):
         with contextlib.closing(connection):
             broker_id = yield _find_coordinator(connection, settings)
             if DescribeConfigsRequest.key not in connection.versions:
-                raise gen.Return({"ok": True, "broker": broker_id, "advice": UNCHECKED})
+                return {"ok": True, "broker": broker_id, "advice": UNCHECKED}
             shortage = yield _replica_shortage(connection)
     except KielError as error:
         problem = error_rewriting.with_flags(text_of(error))
@@ -67,10 +67,10 @@ def check(address, settings, broker_count):
             finding.update(ok=None, advice=DENIED)
         elif isinstance(error, BrokerError) and error.name == "COORDINATOR_NOT_AVAILABLE":
             finding.update(advice=UNAVAILABLE % broker_count)
-        raise gen.Return(finding)
+        return finding
     if shortage is not None:
-        raise gen.Return({"ok": False, "broker": broker_id, "problem": shortage, "advice": UNWRITABLE})
-    raise gen.Return({"ok": True, "broker": broker_id})
+        return {"ok": False, "broker": broker_id, "problem": shortage, "advice": UNWRITABLE}
+    return {"ok": True, "broker": broker_id}
 
 
 @gen.coroutine
@@ -83,7 +83,7 @@ def _find_coordinator(connection, settings):
         response = yield connection.send(GroupCoordinatorRequest(coordinator_keys=[GROUP]))
         found = response.coordinator(GROUP)
         if not found.error_code:
-            raise gen.Return(found.node_id)
+            return found.node_id
         if is_last_attempt or not errors.lookup(found.error_code).retriable:
             raise errors.exception(found.error_code, text=found.error_message)
         yield gen.sleep(RETRY_SECONDS)
@@ -109,7 +109,7 @@ def _replica_shortage(connection):
         short = [each for each in short if len(each.isr_nodes) < len(each.replica_nodes)]
     if short:
         text = "%d of %d partitions of %s have fewer in-sync replicas than its min.insync.replicas (%d)"
-        raise gen.Return(text % (len(short), len(partitions), OFFSETS_TOPIC, required))
+        return text % (len(short), len(partitions), OFFSETS_TOPIC, required)
 
 
 def _min_insync_replicas(response):

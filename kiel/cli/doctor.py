@@ -102,7 +102,7 @@ def examine_cluster(addresses, settings, show=_keep_quiet):
     if proxy_use is not None:
         document["proxy"] = proxy_use
         show("The OAuth token request %s.\n\n" % escaping.plain(proxy_use))
-    raise gen.Return(document)
+    return document
 
 
 def _compare(finding, response, metadata):
@@ -137,4 +137,4 @@ def _examine_brokers(brokers, seen, settings):
         elif used[place] > 1:
             finding.update(ok=False, problem="%d brokers advertise this address" % used[place], advice=advice.SHARED)
         findings.append(finding)
-    raise gen.Return(findings)
+    return findings

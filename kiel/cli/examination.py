@@ -73,7 +73,7 @@ def examine_all(addresses, settings):
             except gen.TimeoutError:
                 continue
     found = yield pending
-    raise gen.Return(found)
+    return found
 
 
 @gen.coroutine
@@ -103,7 +103,7 @@ def examine(host, port, settings):
         finding["advice"] = advice.on(stage, error, problem, host, settings)
         if stage == "metadata" and settings.sasl is None and not attempt.is_old:
             finding.update((yield _offer(host, port, settings)))
-    raise gen.Return((finding, response))
+    return (finding, response)
 
 
 def _stages(seen, ended, error):
@@ -150,5 +150,5 @@ def _offer(host, port, settings):
     except KielError as error:
         if isinstance(error, AuthenticationError) and error.reason != handshake.NOT_WANTED:
             wanted = error.reason.partition(", ")[2] or error.reason
-            raise gen.Return({"problem": "the listener requires SASL: %s" % wanted, "advice": advice.NO_SASL})
-    raise gen.Return({})
+            return {"problem": "the listener requires SASL: %s" % wanted, "advice": advice.NO_SASL}
+    return {}

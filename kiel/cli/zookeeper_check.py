@@ -25,7 +25,7 @@ def check(zk_hosts, zk_options, timeout_ms):
     A finding has "address" and "ok", and either the "readable" and "denied" groups, or "problem" and "advice".
     """
     findings = yield [_check_server(address, zk_options, timeout_ms) for address in each_server(zk_hosts)]
-    raise gen.Return(findings)
+    return findings
 
 
 @gen.coroutine
@@ -39,7 +39,7 @@ def _check_server(address, zk_options, timeout_ms):
         advice = DENIED if isinstance(error, AccessDenied) else UNREACHABLE
         finding.update(ok=False, problem=error_rewriting.with_flags(text_of(error)), advice=advice)
     yield inspector.stop()
-    raise gen.Return(finding)
+    return finding
 
 
 @gen.coroutine
@@ -56,4 +56,4 @@ def _read_groups(inspector):
             denied[group] = error
     if denied and not readable:
         raise denied[min(denied)]
-    raise gen.Return({"readable": readable, "denied": sorted(denied)})
+    return {"readable": readable, "denied": sorted(denied)}

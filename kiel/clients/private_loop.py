@@ -1,13 +1,11 @@
 """Runs a coroutine on a new event loop, when the application's has stopped. No callback of the application runs."""
 
 import concurrent.futures
-import sys
 import threading
 
 from tornado import ioloop, netutil
 
-if sys.version_info >= (3,):
-    import asyncio
+import asyncio
 
 try:
     from concurrent.futures import ThreadPoolExecutor
@@ -24,14 +22,7 @@ if False:  # Python 2.7 has no typing module.
 def run(start):
     # type: (Callable[[], Future[Any]]) -> None
     """Block until the Future that `start` returns has ended, and raise its error. No loop may run in this thread."""
-    if sys.version_info >= (3,):
-        _run_with_asyncio(start)
-    else:
-        loop = ioloop.IOLoop(make_current=False)
-        try:
-            loop.run_sync(start)
-        finally:
-            loop.close()
+    _run_with_asyncio(start)
 
 
 def run_in_thread(start):
@@ -43,7 +34,7 @@ def run_in_thread(start):
 def restore_dns():
     # type: () -> None
     """Replace Tornado's ThreadedResolver, whose thread pool Python 3 stops before it calls the exit functions."""
-    if sys.version_info >= (3,) and issubclass(netutil.Resolver.configured_class(), netutil.ThreadedResolver):
+    if issubclass(netutil.Resolver.configured_class(), netutil.ThreadedResolver):
         netutil.Resolver.configure(None)
 
 

@@ -220,7 +220,7 @@ class ConnectionPool(object):
         if found is not None:
             # Restart the idle timer, so that the connection does not close just before a request.
             found.use()
-            raise gen.Return(found)
+            return found
         pause = self._reach.pause(broker_id)
         if pause > 0:
             yield self._stopping.wait(pause)
@@ -250,7 +250,7 @@ class ConnectionPool(object):
             opened.close()
         else:
             self._keep(broker_id, lane, opened)
-        raise gen.Return(self._connections[broker_id, lane])
+        return self._connections[broker_id, lane]
 
     def _keep(self, broker_id, lane, opened):
         # type: (int, Lane, Connection) -> None

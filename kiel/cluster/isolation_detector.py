@@ -103,7 +103,7 @@ class IsolationDetector(object):
         except gen.TimeoutError:
             log.debug("no other broker has confirmed the leaders that broker %s names", broker_id)
             witness = None
-        raise gen.Return(witness is not None)
+        return witness is not None
 
     def _start_confirmation(self, witness, topics):
         # type: (int, List[str]) -> Future[Any]
@@ -123,8 +123,8 @@ class IsolationDetector(object):
             yield self._learn_successors(witness, topics, lane)
         except KielError as error:
             log.debug("cannot get the leaders from broker %d: %s", witness, error)
-            raise gen.Return((witness, error))
-        raise gen.Return((witness, None))
+            return (witness, error)
+        return (witness, None)
 
     def _suspect(self, broker_id, interval, check):
         # type: (int, float, Callable[[int], Future[None]]) -> None

@@ -66,7 +66,7 @@ def _send_after_metadata(cluster, connection, request, timeout_ms):
         # A starting Kafka 2.8 lists itself. If the topics were deleted instead, the refresh ends the retries.
         cluster.heal()
         _mark_retriable(response)
-    raise gen.Return(response)
+    return response
 
 
 def _mark_retriable(response):

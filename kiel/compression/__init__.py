@@ -13,8 +13,6 @@ imported when that is first used. Each codec is a module of its own with
 - ``decompressor(limit)``: see the function of that name below.
 """
 
-import six
-
 from kiel import exc, settings
 from kiel.compression import gzip, lz4, snappy, zstd
 from kiel.constants import GZIP, LZ4, SNAPPY, ZSTD
@@ -41,7 +39,7 @@ def number(name):
         return NONE
     if type(name) is int and 0 <= name < len(_NAMES):
         return name
-    if not isinstance(name, six.string_types) or name not in _NAMES:
+    if not isinstance(name, str) or name not in _NAMES:
         raise exc.ConfigurationError(
             "compression must be one of %s, not %s" % (", ".join(_NAMES), settings.describe(name))
         )

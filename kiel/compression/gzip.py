@@ -2,8 +2,6 @@
 
 import zlib
 
-import six
-
 from kiel import exc, settings
 
 # zlib's way of asking for gzip's header and trailer around a deflate stream with a window of 32 KiB.
@@ -22,7 +20,7 @@ def check_level(level):
     """Levels are 1 (fastest) to 9 (smallest), as in Kafka; -1 or None is zlib's default."""
     if level is None:
         return
-    if not isinstance(level, six.integer_types) or not (level == _DEFAULT_LEVEL or 1 <= level <= 9):
+    if not isinstance(level, int) or not (level == _DEFAULT_LEVEL or 1 <= level <= 9):
         raise exc.ConfigurationError(
             "gzip's compression_level must be 1 to 9, or None, not %s" % settings.describe(level)
         )

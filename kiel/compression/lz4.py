@@ -6,11 +6,7 @@ header's checksum is taken over the frame's magic as well (KAFKA-3160, KIP-57).
 A frame's optional block and content checksums are skipped, because Kafka's own CRC covers the compressed bytes.
 """
 
-from __future__ import absolute_import
-
 import struct
-
-import six
 
 from kiel import exc, settings
 from kiel.compression import lz4_blocks
@@ -39,7 +35,7 @@ _PRIMES = (0x9E3779B1, 0x85EBCA77, 0xC2B2AE3D, 0x27D4EB2F, 0x165667B1)
 
 def check_level(level):
     """Levels are 1 (fastest) to 17 (smallest), as in Kafka; None is the fastest."""
-    if level is not None and not (isinstance(level, six.integer_types) and 1 <= level <= 17):
+    if level is not None and not (isinstance(level, int) and 1 <= level <= 17):
         raise exc.ConfigurationError(
             "lz4's compression_level must be 1 to 17, or None, not %s" % settings.describe(level)
         )
@@ -50,7 +46,7 @@ def compress_pieces(data, level=None, magic=2):
     """Yields one frame, a block at a time."""
     encode = lz4_blocks.library().encoder(level)
     yield _HEADER if magic else _HEADER[:-1] + _checksum(_HEADER[:-1])
-    view = data if six.PY2 else memoryview(data)
+    view = memoryview(data)
     for start in range(0, len(data), _BLOCK_BYTES):
         yield _block(encode, view[start:start + _BLOCK_BYTES])
     yield _END_MARK
@@ -167,18 +163,18 @@ def _with_history(block, history):
     A block starts with a token whose high four bits are the number of literals. 15 means that the following bytes
     add to it, up to and including the first byte below 255.
     """
-    token = six.byte2int(block)
+    token = block[0]
     count = token >> 4
     rest = block[1:]
     if count == 15:
         last = rest.lstrip(b"\xff")
         if not last:
             raise exc.ProtocolError("lz4: corrupt block of %d bytes" % len(block))
-        count += 255 * (len(rest) - len(last)) + six.byte2int(last)
+        count += 255 * (len(rest) - len(last)) + last[0]
         rest = last[1:]
     count += len(history)
-    extra = b"\xff" * ((count - 15) // 255) + six.int2byte((count - 15) % 255) if count >= 15 else b""
-    return b"".join((six.int2byte(min(count, 15) << 4 | token & 15), extra, history, rest))
+    extra = b"\xff" * ((count - 15) // 255) + bytes([(count - 15) % 255]) if count >= 15 else b""
+    return b"".join((bytes([min(count, 15) << 4 | token & 15]), extra, history, rest))
 
 
 def _need(position, end):
@@ -191,7 +187,7 @@ def _read_header(data, start, end):
     if data[start:min(start + len(_MAGIC), end)] != _MAGIC:
         raise exc.ProtocolError("lz4: invalid frame magic number")
     _need(start + len(_HEADER), end)
-    flags, size_code = six.iterbytes(data[start + 4:start + 6])
+    flags, size_code = data[start + 4:start + 6]
     if flags & _DICTIONARY_BIT:
         raise exc.ProtocolError("lz4: frames that require a dictionary are not supported")
     if flags & _FIXED_BITS != _VERSION or size_code not in _BLOCK_SIZES:
@@ -213,12 +209,12 @@ def _checksum(data):
     words = len(data) & ~3
     for place in range(0, words, 4):
         value = _rotated(value + _WORD.unpack_from(data, place)[0] * third, 17) * fourth
-    for byte in six.iterbytes(data[words:]):
+    for byte in data[words:]:
         value = _rotated(value + byte * fifth, 11) * first
     value &= 0xFFFFFFFF
     value = (value ^ value >> 15) * second & 0xFFFFFFFF
     value = (value ^ value >> 13) * third & 0xFFFFFFFF
-    return six.int2byte((value ^ value >> 16) >> 8 & 0xFF)
+    return bytes([(value ^ value >> 16) >> 8 & 0xFF])
 
 
 def _rotated(value, bits):

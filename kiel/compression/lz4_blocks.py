@@ -4,11 +4,7 @@ kiel requires cramjam on Python 3, because it has wheels for more platforms. Pyt
 cramjam is slower on small blocks and ignores compression levels, so an installed lz4 package takes precedence then.
 """
 
-from __future__ import absolute_import
-
 import struct
-
-import six
 
 from kiel import escaping, exc, libraries
 from kiel.log_once import LogOnce
@@ -124,8 +120,6 @@ def library():
 
 def _choose():
     # type: () -> Union[CramjamBlocks, Lz4Blocks]
-    if six.PY2:
-        return Lz4Blocks()
     cramjam = CramjamBlocks()
     if cramjam.has_levels:
         return cramjam

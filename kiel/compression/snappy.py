@@ -5,8 +5,6 @@ then blocks of raw snappy, each behind its length in bytes. Some clients write o
 Like snappy-java, kiel reads concatenated streams as one.
 """
 
-from __future__ import absolute_import
-
 import struct
 
 from kiel import exc, libraries, settings

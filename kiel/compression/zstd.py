@@ -5,11 +5,7 @@ block of a frame holds more than 128 KiB: they are found here by their headers, 
 a time.
 """
 
-from __future__ import absolute_import
-
 import struct
-
-import six
 
 from kiel import exc, libraries, settings
 
@@ -39,7 +35,7 @@ _PIECE_BYTES = 128 * 1024
 def check_level(level):
     """Levels are -131072 (fastest) to 22 (smallest), as in Kafka; None is 3."""
     if level is not None and not (
-        isinstance(level, six.integer_types) and _FASTEST_LEVEL <= level <= _SMALLEST_LEVEL
+        isinstance(level, int) and _FASTEST_LEVEL <= level <= _SMALLEST_LEVEL
     ):
         raise exc.ConfigurationError(
             "zstd's compression_level must be %d to %d, or None, not %s"
@@ -138,7 +134,7 @@ def _blocks_start(data, start, end):
     position = start + len(_MAGIC)
     if position == end:
         raise exc.ProtocolError("zstd: the compressed data is truncated")
-    descriptor = six.indexbytes(data, position)
+    descriptor = data[position]
     size_bytes = _CONTENT_SIZE_BYTES[descriptor >> 6]
     # A window's size, or at least one byte of the content's.
     one_more = not descriptor & _SINGLE_SEGMENT_BIT or not size_bytes

@@ -56,7 +56,7 @@ def open_tunnel(stream, proxy, host, port):
         raise ProxyError("%s %s: %s" % (proxy.name, outcome, error), error.permanent)
     except EnvironmentError:
         # Tornado's frames in that traceback may hold the password.
-        six.raise_from(ProxyError("%s sent no complete response; check its scheme and port" % proxy.name), None)
+        raise ProxyError("%s sent no complete response; check its scheme and port" % proxy.name) from None
 
 
 def _ascii_host(host):

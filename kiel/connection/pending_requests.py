@@ -2,8 +2,6 @@
 
 import collections
 
-import six
-
 from kiel import clock, constants
 
 if False:  # Python 2.7 has no typing module.
@@ -55,7 +53,7 @@ class PendingRequests(object):
 
     def __init__(self, loop, active_at, on_request_timeout, on_queue_timeout):
         # type: (IOLoop, Callable[[], float], OnTimeout, OnTimeout) -> None
-        self.sent = collections.OrderedDict() if six.PY2 else {}  # type: Dict[int, PendingRequest]
+        self.sent = {}  # type: Dict[int, PendingRequest]
         self.held = collections.deque()  # type: Deque[PendingRequest]
         self.held_until = 0.0
         self.unread_until = 0.0

@@ -58,7 +58,7 @@ def connect(addresses, seconds, abandoned):
         lambda late: late[0].close(),
     )
     if found is not None:
-        raise gen.Return(found)
+        return found
     errors = [error for _, error in failures] or [IOError("the hostname has no address")]
     raise ([error for error in errors if not isinstance(error, gen.TimeoutError)] or errors)[-1]
 
@@ -69,7 +69,7 @@ def _connect(address, seconds, abandoned):
     family, where = address
     stream = None
     if abandoned.done():
-        raise gen.Return((address, IOError("the connection was closed")))
+        return (address, IOError("the connection was closed"))
     try:
         stream = BrokerStream(tcp_socket(family))
         set_options(stream.socket)
@@ -79,8 +79,8 @@ def _connect(address, seconds, abandoned):
     except Exception as error:
         if stream is not None:
             stream.close()
-        raise gen.Return((address, error))
-    raise gen.Return(((stream, address), None))
+        return (address, error)
+    return ((stream, address), None)
 
 
 def describe_failure(error):

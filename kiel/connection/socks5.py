@@ -6,7 +6,6 @@ It is written here because no maintained non-blocking SOCKS library supports Pyt
 import socket
 import struct
 
-import six
 from tornado import gen
 from tornado.iostream import StreamClosedError
 
@@ -97,7 +96,7 @@ def _read_status(stream):
     reply = yield stream.read_bytes(2)
     if not reply.startswith(_VERSION):
         raise ProxyError(_NOT_SOCKS5)
-    raise gen.Return(reply[1:])
+    return reply[1:]
 
 
 def _address(host):
@@ -112,4 +111,4 @@ def _address(host):
 
 def _with_length(field):
     # type: (bytes) -> bytes
-    return six.int2byte(len(field)) + field
+    return bytes([len(field)]) + field

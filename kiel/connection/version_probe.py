@@ -30,12 +30,12 @@ def detect(connection):
     """Return the broker's API versions. Only a broker that answers Metadata in version 1 gets ApiVersions."""
     layout = yield ask_metadata(connection)
     if not layout.is_version_0:
-        raise gen.Return((yield handshake.ask_versions(connection)))
+        return (yield handshake.ask_versions(connection))
     request = FetchRequest(topics=[], max_wait_ms=0, min_bytes=0)  # type: Any
     request.response = _FetchLayout
     connection.set_handshake_client_id(FETCH_CLIENT_ID)
     layout = yield connection.transmit(request, 1)
-    raise gen.Return(releases.KAFKA_0_8_2 if layout.is_version_0 else releases.KAFKA_0_9)
+    return releases.KAFKA_0_8_2 if layout.is_version_0 else releases.KAFKA_0_9
 
 
 def ask_metadata(connection):

@@ -6,7 +6,6 @@ batch to its caller. Python 2.7 has neither tasks nor contexts, so requests are 
 """
 
 import collections
-import sys
 import weakref
 
 from kiel.consuming.handler_call import current_call
@@ -31,14 +30,11 @@ _NO_MARK = _Mark(None, None)
 # One consume() call; `task` is a weak reference, or None outside asyncio tasks.
 _Request = collections.namedtuple("_Request", ("task", "mark"))
 
-if sys.version_info >= (3, 7):
-    import asyncio
-    import contextvars
+import asyncio
+import contextvars
 
-    # (_Mark, {topic: _Request}). Child tasks share the dict, so it is replaced and never changed.
-    _context = contextvars.ContextVar("kiel.batch_owners", default=(_NO_MARK, {}))  # type: _Context
-else:
-    _context = None
+# (_Mark, {topic: _Request}). Child tasks share the dict, so it is replaced and never changed.
+_context = contextvars.ContextVar("kiel.batch_owners", default=(_NO_MARK, {}))  # type: _Context
 
 
 def _current_task():

@@ -22,8 +22,7 @@ from concurrent.futures import CancelledError
 
 from tornado.concurrent import Future, is_future
 
-if sys.version_info >= (3,):
-    import asyncio
+import asyncio
 
 if False:  # Python 2.7 has no typing module.
     from types import FrameType  # noqa: F401
@@ -48,7 +47,7 @@ def has_known_internals(tasks):
     return has_callback and hasattr(vars(outer_future).get("cancel"), "__code__")
 
 
-CAN_RECOGNIZE = sys.version_info >= (3,) and has_known_internals(asyncio.tasks)
+CAN_RECOGNIZE = has_known_internals(asyncio.tasks)
 
 
 def is_gather_cancelling(caller):
@@ -130,50 +129,48 @@ class Returnable(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
     def _cancelled_late(self):
         """Handle a ``cancel()`` after completion that did not come from ``gather``."""
 
-    if sys.version_info >= (3,):  # Tornado's Futures on Python 2.7 cannot be cancelled.
+    def cancel(self, *args, **kwargs):
+        if super(Returnable, self).cancel(*args, **kwargs):
+            if self.on_cancel is not None:
+                self.on_cancel()
+            return True
+        if is_gather_cancelling(sys._getframe(1)):
+            self.return_result()
+            # True makes gather raise CancelledError even if all of its Futures have completed.
+            return self.is_returned
+        self._cancelled_late()
+        return False
 
-        def cancel(self, *args, **kwargs):
-            if super(Returnable, self).cancel(*args, **kwargs):
-                if self.on_cancel is not None:
-                    self.on_cancel()
-                return True
-            if is_gather_cancelling(sys._getframe(1)):
-                self.return_result()
-                # True makes gather raise CancelledError even if all of its Futures have completed.
-                return self.is_returned
-            self._cancelled_late()
-            return False
+    def get_loop(self):
+        # gather calls this on each of its arguments, from the task that is about to await it.
+        loop = Future.get_loop(self)
+        if not self.is_awaited:
+            self._waiting_task = asyncio.current_task(loop)
+        return loop
 
-        def get_loop(self):
-            # gather calls this on each of its arguments, from the task that is about to await it.
-            loop = Future.get_loop(self)
-            if not self.is_awaited:
-                self._waiting_task = asyncio.current_task(loop)
-            return loop
+    def result(self):
+        if self._waiting_task is not None:
+            self._watch_task(sys._getframe(1))
+        return Future.result(self)
 
-        def result(self):
-            if self._waiting_task is not None:
-                self._watch_task(sys._getframe(1))
-            return Future.result(self)
+    def exception(self):
+        # A DeserializationError carries a record that the call has moved past. gather reads no result then.
+        error = Future.exception(self)
+        if error is not None and self._waiting_task is not None:
+            self._watch_task(sys._getframe(1))
+        return error
 
-        def exception(self):
-            # A DeserializationError carries a record that the call has moved past. gather reads no result then.
-            error = Future.exception(self)
-            if error is not None and self._waiting_task is not None:
-                self._watch_task(sys._getframe(1))
-            return error
+    def _watch_task(self, caller):
+        task, self._waiting_task = self._waiting_task, None
+        if is_gather_completing(caller):
+            loop = task.get_loop()
+            if asyncio.current_task(loop) is not task:
+                # gather is completing, so this runs immediately before the task resumes.
+                loop.call_soon(self._return_if_cancelled, task)
 
-        def _watch_task(self, caller):
-            task, self._waiting_task = self._waiting_task, None
-            if is_gather_completing(caller):
-                loop = task.get_loop()
-                if asyncio.current_task(loop) is not task:
-                    # gather is completing, so this runs immediately before the task resumes.
-                    loop.call_soon(self._return_if_cancelled, task)
-
-        def _return_if_cancelled(self, task):
-            if has_pending_cancellation(task):
-                self.return_result()
+    def _return_if_cancelled(self, task):
+        if has_pending_cancellation(task):
+            self.return_result()
 
 
 class Handover(Returnable):
@@ -223,30 +220,11 @@ class Handover(Returnable):
     def __await__(self):
         return _Awaiting(self, Future.__await__(self))
 
-    if sys.version_info >= (3,):
-        __iter__ = __await__
+    __iter__ = __await__
 
 
 class BatchFuture(Handover):
     """The Future of a consume call. It can be cancelled on Python 2.7 too, where its waiter gets CancelledError."""
-
-    if sys.version_info < (3,):
-        _is_cancelled = False
-
-        def cancel(self):
-            # type: () -> bool
-            if self.done():
-                return False
-            self._is_cancelled = True
-            self.set_exception(CancelledError())
-            self.exception()  # Tornado logs an exception that nobody retrieves.
-            if self.on_cancel is not None:
-                self.on_cancel()
-            return True
-
-        def cancelled(self):
-            # type: () -> bool
-            return self._is_cancelled
 
 
 class _Awaiting(object):

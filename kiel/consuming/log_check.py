@@ -77,7 +77,7 @@ class LogCheck(object):
                 reader.header = None
             self._fetcher.heal()
             # The check that follows reports any other error.
-            raise gen.Return(error if isinstance(error, BrokerConnectionError) else None)
+            return error if isinstance(error, BrokerConnectionError) else None
         for reader, header in wanted.items():
             if fingerprints.first_header(fetched[reader].records) != header:
                 reader.header = None
@@ -98,7 +98,7 @@ class LogCheck(object):
             if not retriable_errors.passes(error):
                 for reader in self._unchanged(stood):
                     self._fetcher.fail(reader, error)
-            raise gen.Return(error)
+            return error
         invalid = collections.defaultdict(list)
         for reader in self._unchanged(stood):
             outcome = outcomes.get(reader, TRUSTED)
@@ -126,10 +126,10 @@ class LogCheck(object):
         outcomes = {}  # type: Dict[PartitionReader, str]
         headers = {}  # type: Dict[PartitionReader, Optional[Header]]
         if not wanted:
-            raise gen.Return((outcomes, headers))
+            return (outcomes, headers)
         connection = yield self._client.cluster.connection(self._broker_id)
         if connection.version_for(FetchRequest()) >= fingerprints.KAFKA_0_11_FETCH:
-            raise gen.Return((outcomes, headers))
+            return (outcomes, headers)
         fetched = yield self._fetch(connection, wanted, FETCH_BYTES)
         out_of_range = {}
         for reader, fingerprint in wanted.items():
@@ -149,7 +149,7 @@ class LogCheck(object):
                 out_of_range[reader] = fingerprint
         if out_of_range:
             outcomes.update((yield self._compare_with_log_starts(out_of_range)))
-        raise gen.Return((outcomes, headers))
+        return (outcomes, headers)
 
     @gen.coroutine
     def _compare_with_log_starts(self, out_of_range):
@@ -164,7 +164,7 @@ class LogCheck(object):
                 outcomes[reader] = RETRY if retriable_errors.passes(start) else TRUSTED
             else:
                 outcomes[reader] = TRUSTED if fingerprint.offset < start.offset else BEYOND_END
-        raise gen.Return(outcomes)
+        return outcomes
 
     @gen.coroutine
     def _fetch(self, connection, wanted, size, request_class=FetchRequest):
@@ -181,7 +181,7 @@ class LogCheck(object):
         response = yield connection.send(request_class(max_wait_ms=0, min_bytes=0, topics=topics), timeout_ms)
         found = {(topic.topic, each.partition_index): each for topic in response.responses for each in topic.partitions}
         omitted = PartitionData(error_code=offsets.LEADER_NOT_AVAILABLE)
-        raise gen.Return({reader: found.get((reader.topic, reader.partition), omitted) for reader in wanted})
+        return {reader: found.get((reader.topic, reader.partition), omitted) for reader in wanted}
 
 
 def _standing(reader):

@@ -59,7 +59,7 @@ def begin(client, assignment, tps, since, unpositioned):
         elif not retriable_errors.passes(result):
             has_failed = True
             assignment.fail(tp, result)
-    raise gen.Return(has_failed)
+    return has_failed
 
 
 @gen.coroutine
@@ -83,7 +83,7 @@ def look_up(client, tps, since, fallback=EARLIEST):
             found[tp] = offset if isinstance(offset, KielError) else ends[tp]
     if fallback == LATEST:
         found.update({tp: ends[tp] for tp, offset in found.items() if offset == EARLIEST})
-    raise gen.Return(found)
+    return found
 
 
 @gen.coroutine
@@ -91,7 +91,7 @@ def offsets_at(client, tps, timestamp):
     # type: (Consumer, Collection[TP], int) -> Any
     """Return {tp: offset; None if there is no match; EARLIEST if timestamps are unsupported; or a KielError}."""
     results = (yield offsets.ask(client, dict.fromkeys(tps, timestamp)))[0] if tps else {}
-    raise gen.Return({tp: read_offset(result) for tp, result in results.items()})
+    return {tp: read_offset(result) for tp, result in results.items()}
 
 
 def read_offset(result):

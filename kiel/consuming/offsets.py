@@ -40,7 +40,7 @@ def ask(client, wanted, uncommitted=False):
     requests = build_requests(wanted, cluster.leader, read_committed, cluster.leader_epoch)
     client.heal_cluster = client.heal_cluster or not requests
     results = yield client.send(requests)
-    raise gen.Return((merge(wanted, requests, results), results))
+    return (merge(wanted, requests, results), results)
 
 
 def build_requests(wanted, leader, read_committed, leader_epoch=lambda topic, partition: -1):

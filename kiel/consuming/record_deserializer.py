@@ -6,7 +6,6 @@ import itertools
 import socket
 import sys
 
-import six
 from tornado import gen
 from tornado.concurrent import Future
 from tornado.iostream import StreamClosedError
@@ -25,13 +24,10 @@ if False:  # Python 2.7 has no typing module.
     Deserializer = Callable[[Any], Any]
     Decoder = Callable[..., Any]  # (data, headers=None)
 
-if sys.version_info >= (3,):
-    import asyncio
+import asyncio
 
-    # The timeout classes became aliases of TimeoutError only in Python 3.10 and 3.11.
-    _NETWORK_ERRORS = (ConnectionError, TimeoutError, asyncio.TimeoutError, socket.timeout, socket.gaierror)
-else:
-    _NETWORK_ERRORS = (socket.error,)
+# The timeout classes became aliases of TimeoutError only in Python 3.10 and 3.11.
+_NETWORK_ERRORS = (ConnectionError, TimeoutError, asyncio.TimeoutError, socket.timeout, socket.gaierror)
 
 _EXECUTOR_ERRORS = (concurrent.futures.TimeoutError, concurrent.futures.CancelledError)
 _TRANSIENT = _NETWORK_ERRORS + _EXECUTOR_ERRORS + (Retry, StreamClosedError, gen.TimeoutError)
@@ -51,7 +47,7 @@ PREFETCH_RECORDS = 256
 
 # These are never awaitable. With a key deserializer, testing for them first saves consume_records() 19% of its
 # instructions, and repeating that test inline in RecordDeserializer saves 2%.
-_PLAIN_TYPES = frozenset((dict, list, tuple, bytes, six.text_type, int, float, bool, type(None)))
+_PLAIN_TYPES = frozenset((dict, list, tuple, bytes, str, int, float, bool, type(None)))
 
 
 def is_transient(error):
@@ -223,7 +219,7 @@ class RunningCallback(object):
     def __init__(self, awaitable, tasks):
         # type: (Any, Optional[BackgroundTasks]) -> None
         self.future = awaitable_results.as_future(awaitable)
-        self._is_own_task = sys.version_info >= (3,) and not is_shared(awaitable)
+        self._is_own_task = not is_shared(awaitable)
         self._tasks = tasks
 
     def outcome(self):

@@ -41,14 +41,14 @@ class TopicOffsets(object):
         except DeadlineError:
             # No broker has said that the topic is missing.
             partitions = yield cluster.topic(self.topic, consumer.api_timeout_ms)
-        raise gen.Return(partitions)
+        return partitions
 
     @gen.coroutine
     def confirmed_partitions(self):
         # type: () -> Any
         """Like ``partitions``, for a caller that relies on the end offsets of their leaders."""
         yield self.partitions()
-        raise gen.Return((yield self._consumer.cluster.confirm_leaders(self.topic, self._consumer.api_timeout_ms)))
+        return (yield self._consumer.cluster.confirm_leaders(self.topic, self._consumer.api_timeout_ms))
 
     @gen.coroutine
     def find_all(self, timestamp):
@@ -63,7 +63,7 @@ class TopicOffsets(object):
             partitions = yield self.confirmed_partitions()
         if self._listed is not None:
             partitions = set(partitions).intersection(self._listed)
-        raise gen.Return((yield self.find(partitions, timestamp, uncommitted=True)))
+        return (yield self.find(partitions, timestamp, uncommitted=True))
 
     @gen.coroutine
     def find(self, partitions, timestamp, in_part=False, uncommitted=False):
@@ -75,7 +75,7 @@ class TopicOffsets(object):
         """
         tps = [(self.topic, each) for each in partitions]
         if not tps:
-            raise gen.Return({})
+            return {}
         is_time = timestamp >= 0
         # Under read_committed, a broker finds no time behind an open transaction.
         options = {"in_part": in_part, "uncommitted": uncommitted or is_time}
@@ -83,4 +83,4 @@ class TopicOffsets(object):
         ends = (yield self._find_offsets(dict.fromkeys(tps, LATEST), **options)) if is_time else {}
         found = yield self._find_offsets(dict.fromkeys(tps, timestamp), **options)
         found = {tp: result if result.offset >= 0 else ends.get(tp) for tp, result in found.items()}
-        raise gen.Return({tp[1]: found[tp].offset for tp in sorted(found) if found[tp] is not None})
+        return {tp[1]: found[tp].offset for tp in sorted(found) if found[tp] is not None}

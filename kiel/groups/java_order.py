@@ -7,7 +7,6 @@ which of several equally good shares is chosen.)
 """
 import struct
 
-import six
 
 _LEAST_CAPACITY = 16
 
@@ -72,7 +71,7 @@ class PartitionSet(object):
         del self._hashes[partition]
 
     def first(self):
-        return min(six.iteritems(self._hashes), key=self._place)[0]
+        return min(self._hashes.items(), key=self._place)[0]
 
     def _place(self, item):
         hashed, count = item[1]

@@ -1,8 +1,6 @@
 """What every assignment protocol has: the plug-in point, and the bytes that members exchange."""
 import collections
 
-import six
-
 from kiel.groups.java_order import in_map_order, string_hash, utf16
 from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.consumer_protocol import (
@@ -194,7 +192,7 @@ def survey(members, partitions):
     found = collections.OrderedDict()
     for topic in in_map_order(wanted, hashes):
         ids = partitions.get(topic) or ()
-        ids = list(range(ids)) if isinstance(ids, six.integer_types) else sorted(ids)
+        ids = list(range(ids)) if isinstance(ids, int) else sorted(ids)
         if ids:
             found[topic] = ids
             if len(found) % ITEMS_A_STEP == 0:

@@ -1,7 +1,5 @@
 """Counts the work that flush() waits for, and wakes each call once its own part has finished."""
 
-from tornado import gen
-
 from kiel import clock, futures
 
 if False:  # Python 2.7 has no typing module.
@@ -75,11 +73,11 @@ class FlushCounter(object):
         while self._oldest <= last:
             seconds = None if deadline is None else deadline - clock.now()
             if seconds is not None and seconds <= 0:
-                raise gen.Return(False)
+                return False
             self._bells[last] = futures.Bell()
             yield self._bells[last].wait(seconds)
             del self._bells[last]
-        raise gen.Return(True)
+        return True
 
     def _wake_finished(self):
         # type: () -> None

@@ -1,6 +1,5 @@
 """Delivery reports: resolves the Futures of finished records, and logs failures."""
 import collections
-import sys
 
 from tornado.concurrent import future_set_exc_info
 from tornado.ioloop import IOLoop
@@ -20,8 +19,7 @@ _MORE_FAILED = "%s: %d more records failed: %s"
 
 # Futures cannot be cancelled on Python 2.7.
 _ALREADY_DONE = ()
-if sys.version_info >= (3,):
-    from asyncio import InvalidStateError as _ALREADY_DONE
+from asyncio import InvalidStateError as _ALREADY_DONE
 
 
 class Tally(object):

@@ -11,7 +11,6 @@ import collections
 import functools
 import sys
 
-import six
 from tornado import gen
 
 from kiel import futures
@@ -186,8 +185,6 @@ def _silence(failure):
 def _drop_tracebacks(error):
     # type: (BaseException) -> None
     """Release the frames of `error` and its causes. Those of a serializer's callers refer to the record's Future."""
-    if six.PY2:
-        return
     errors = [error]
     for each in errors:
         BaseException.with_traceback(each, None)

@@ -42,11 +42,11 @@ def search(client, batch):
             raise KielError("%s: the topic or cluster was replaced during a search of its log" % batch.partition_name)
     except KielError as error:
         if not may_pass(error):
-            raise gen.Return(Result(FAILED, UncertainError(error), None))
+            return Result(FAILED, UncertainError(error), None)
         yield cluster.heal()
-        raise gen.Return(Result(RETRIABLE, error, None))
+        return Result(RETRIABLE, error, None)
     append_time = stored.max_timestamp if stored.timestamp_type == APPEND_TIME else NO_TIMESTAMP
-    raise gen.Return(Result(ACKNOWLEDGED, None, (stored.base_offset, append_time)))
+    return Result(ACKNOWLEDGED, None, (stored.base_offset, append_time))
 
 
 @gen.coroutine
@@ -63,7 +63,7 @@ def _find(client, batch):
             # The fetch was throttled, or a new leader's high watermark is behind.
             raise errors.exception(errors.named("OFFSET_NOT_AVAILABLE").code, about=batch.partition_name)
         if _matches(batch, stored) and stored.base_offset < end:
-            raise gen.Return(stored)
+            return stored
         offset = stored.next_offset
         batch.search_range = offset, end
     raise KielError("%s: the broker acknowledged a later batch, but this one is not in its log" % batch.partition_name)

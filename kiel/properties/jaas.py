@@ -2,8 +2,6 @@
 
 import re
 
-import six
-
 from kiel.exc import ConfigurationError
 
 if False:  # Python 2.7 has no typing module.
@@ -46,6 +44,6 @@ def _unquote(value):
     def unescape(match):
         # type: (Match[str]) -> str
         octal, character = match.groups()
-        return six.unichr(int(octal, 8)) if octal else _ESCAPES.get(character, character)
+        return chr(int(octal, 8)) if octal else _ESCAPES.get(character, character)
 
     return re.sub(r"\\(?:([0-3][0-7]{2}|[0-7]{1,2})|(.))", unescape, value[1:-1]) if value[0] in "\"'" else value

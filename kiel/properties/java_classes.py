@@ -1,6 +1,5 @@
 """Reads the properties that name Java classes: assignors, serializers and deserializers."""
 
-import six
 
 if False:  # Python 2.7 has no typing module.
     from typing import Collection, List, Optional  # noqa: F401
@@ -57,7 +56,7 @@ def advice(source, accepted):
     """
     sentences = []
     arguments = [
-        "%s=%s" % (setting, six.text_type.__name__)
+        "%s=%s" % (setting, str.__name__)
         for setting, name in sorted(_SERDES.items())
         if setting in accepted and source.unused.get(name) in _STRING_SERDES
     ]

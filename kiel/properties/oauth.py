@@ -2,8 +2,8 @@
 
 import re
 
-from six.moves.urllib.parse import urlsplit
-from six.moves.urllib.request import url2pathname
+from urllib.parse import urlsplit
+from urllib.request import url2pathname
 
 from kiel import sasl
 from kiel.exc import ConfigurationError

@@ -3,8 +3,6 @@
 import os
 import ssl
 
-import six
-
 from kiel import config_file_reader, settings
 from kiel.certificates import key_stores
 from kiel.certificates.loader import PEM_LIMIT_MIB, PEM_MARKER, decode_pem
@@ -55,9 +53,7 @@ def _store(source, store):
         data = config_file_reader.read(os.path.expanduser(path), PEM_LIMIT_MIB)
     except (EnvironmentError, TypeError, ValueError) as error:
         reason = getattr(error, "strerror", None) or "invalid path"
-        six.raise_from(
-            ConfigurationError("%s: cannot read %s: %s" % (name, settings.describe_path(path), reason)), None
-        )
+        raise ConfigurationError("%s: cannot read %s: %s" % (name, settings.describe_path(path), reason)) from None
     if key_stores.is_pkcs12(data):
         return path, source.take("ssl.%s.password" % store)
     if key_stores.is_jks(data):

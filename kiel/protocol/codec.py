@@ -8,8 +8,6 @@ import collections
 import operator
 import struct
 
-import six
-
 from kiel.exc import ProtocolError
 from kiel.protocol.primitives import (
     Array,
@@ -86,7 +84,7 @@ def _nullable_struct_reader(kind, read_struct):
     def read(data, at, end):
         if at >= end:
             raise cut_off(kind.__name__, 1, at, end)
-        if six.indexbytes(data, at) >= 0x80:  # a negative Int8
+        if data[at] >= 0x80:  # a negative Int8
             return None, at + 1
         return read_struct(data, at + 1, end)
 
@@ -150,7 +148,7 @@ def _items_reader(of, version, compact):
 
     def read(data, at, end, count):
         items = []
-        for _ in six.moves.range(count):
+        for _ in range(count):
             item, at = read_item(data, at, end)
             items.append(item)
         return items, at
@@ -175,7 +173,7 @@ def _rows_reader(cls, run, version, compact, read_one_by_one):
         if after > end:
             return read_one_by_one(data, at, end, count)
         items = []
-        for start in six.moves.range(at, after, size):
+        for start in range(at, after, size):
             numbers = unpack(data, start)
             if compact and numbers[-1]:
                 return read_one_by_one(data, at, end, count)
@@ -281,7 +279,7 @@ def tags_reader(cls, version):
     )
 
     def step(values, data, at, end):
-        if at < end and six.indexbytes(data, at) == 0:  # no tagged fields, as nearly always
+        if at < end and data[at] == 0:  # no tagged fields, as nearly always
             return at + 1
         return _read_tags(known, values, data, at, end)
 
@@ -293,7 +291,7 @@ def _read_tags(known, values, data, at, end):
     count, at = read_uvarint(data, at, end)
     if count * 2 > end - at:
         raise ProtocolError("%d tagged fields cannot fit in %d bytes" % (count, end - at), position=at)
-    for _ in six.moves.range(count):
+    for _ in range(count):
         tag, at = read_uvarint(data, at, end)
         size, start = read_uvarint(data, at, end)
         at = start + size

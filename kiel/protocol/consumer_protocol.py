@@ -6,8 +6,6 @@ is): a newer version is read as the newest that is known here, and what it has a
 """
 import struct
 
-import six
-
 from kiel.exc import ProtocolError
 from kiel.protocol.compiled_codec import compile_plan
 from kiel.protocol.primitives import Array, Bytes, Int32, Nullable, String, cut_off
@@ -29,7 +27,7 @@ def read_leniently(cls, data, version, start=0):
     try:
         return plan.read(data, start, len(data))[0]
     except ProtocolError as error:
-        six.raise_from(ProtocolError(error.reason, cls.api, version, error.position), None)
+        raise ProtocolError(error.reason, cls.api, version, error.position) from None
 
 
 class PrefixedMessage(Message):

@@ -207,11 +207,11 @@ class Fixed(object):
         try:
             return self.format.pack(value)
         except (struct.error, OverflowError):
-            if isinstance(value, six.integer_types):
+            if isinstance(value, int):
                 error = ProtocolError("%s is out of range for %s: %d" % (label, self.name, value))
             else:
                 error = mistyped(label, self.name, value)
-            six.raise_from(error, None)
+            raise error from None
 
     def __repr__(self):
         return self.name
@@ -270,13 +270,13 @@ class Sized(object):
 
 def _take_text(data, start, end):
     try:
-        return six.text_type(data[start:end], "utf-8")
+        return str(data[start:end], "utf-8")
     except UnicodeDecodeError as error:
-        six.raise_from(ProtocolError("a string isn't UTF-8", position=start + error.start), None)
+        raise ProtocolError("a string isn't UTF-8", position=start + error.start) from None
 
 
 def _give_text(value):
-    if isinstance(value, six.text_type):
+    if isinstance(value, str):
         try:
             value = value.encode("utf-8")
         except UnicodeEncodeError:  # half of a surrogate pair
@@ -316,7 +316,7 @@ def _has_index(value):
 
 
 # Python 2's struct cuts fractions off, with no more than a warning; 3's refuses them by itself, and faster
-_is_whole = None if six.PY3 else _has_index
+_is_whole = None
 
 
 def _is_bool(value):
@@ -328,7 +328,7 @@ def _is_uuid(value):
 
 
 def _is_number(value):
-    return isinstance(value, float) or isinstance(value, six.integer_types)
+    return isinstance(value, float) or isinstance(value, int)
 
 
 Boolean = Fixed("Boolean", "?", False, _is_bool)

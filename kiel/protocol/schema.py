@@ -17,7 +17,6 @@ Structs inside messages are classes too: ``Array(MetadataBroker)``. A value that
 raises ProtocolError, unless it is the default or the field is ignorable; so do bytes left over after
 strict decoding.
 """
-import six
 
 from kiel.exc import ProtocolError
 from kiel.protocol.chunked_decoder import compile_steps
@@ -63,7 +62,7 @@ class Message(Struct):
         try:
             _plan(type(self), version).write(out, self.for_version(version))
         except ProtocolError as error:
-            six.raise_from(ProtocolError(error.reason, self.api, version), None)
+            raise ProtocolError(error.reason, self.api, version) from None
         return out
 
     def encode(self, version):
@@ -79,7 +78,7 @@ class Message(Struct):
         try:
             return _whole(_plan(cls, version).read(data, start, len(data)), data, version, is_strict)
         except ProtocolError as error:
-            six.raise_from(ProtocolError(error.reason, cls.api, version, error.position), None)
+            raise ProtocolError(error.reason, cls.api, version, error.position) from None
 
     @classmethod
     def decode_in_steps(cls, data, version, start=0, is_strict=True):
@@ -90,7 +89,7 @@ class Message(Struct):
                     yield None
             made = _whole(read, data, version, is_strict)
         except ProtocolError as error:
-            six.raise_from(ProtocolError(error.reason, cls.api, version, error.position), None)
+            raise ProtocolError(error.reason, cls.api, version, error.position) from None
         yield made
 
 

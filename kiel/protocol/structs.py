@@ -2,8 +2,6 @@
 
 import functools
 
-import six
-
 from kiel.protocol.primitives import Array, Bytes, Nullable, Records
 
 if False:  # Python 2.7 has no typing module.
@@ -122,7 +120,7 @@ def constructor(cls):
     lines = ["def create(%s):" % ", ".join(names), "_struct = _new(_cls)"]
     lines += ["_struct.%s = %s" % (name, name) for name in names] + ["return _struct"]
     scope = {"_new": object.__new__, "_cls": cls}  # type: Any
-    six.exec_("\n    ".join(lines), scope)
+    exec("\n    ".join(lines), scope)
     create = scope["create"]  # type: Callable[..., Any]
     return create
 

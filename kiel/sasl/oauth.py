@@ -2,7 +2,6 @@
 import json
 import re
 
-import six
 from tornado import gen
 
 from kiel import callback_errors, futures, settings
@@ -70,7 +69,7 @@ class OAuthBearer(Mechanism):
     def _credentials(self, host, message):
         token = yield self._token(host, message)
         pairs = ["auth=Bearer %s" % token] + ["%s=%s" % pair for pair in sorted(self._extensions.items())]
-        raise gen.Return(("n,,\x01%s\x01\x01" % "\x01".join(pairs)).encode("ascii"))
+        return ("n,,\x01%s\x01\x01" % "\x01".join(pairs)).encode("ascii")
 
     def _request_token(self, host):
         return self._token_provider()
@@ -81,23 +80,23 @@ class OAuthBearer(Mechanism):
             token = callback_errors.call("token_provider", self._request_token, host)
             if isinstance(token, TokenLease):
                 message.lease = token
-            if not isinstance(token, six.string_types):
+            if not isinstance(token, str):
                 token = yield token
         except TokenError as error:
-            six.raise_from(AuthenticationError(host, text_of(error), error.permanent), error)
+            raise AuthenticationError(host, text_of(error), error.permanent) from error
         except gen.BadYieldError:
             # Its message would show what may be a token. It is none that can be used.
             pass
         except Exception as error:
             reason = "the token provider failed: %s: %s" % (type(error).__name__, text_of(error))
-            six.raise_from(AuthenticationError(host, reason, permanent=False), error)
-        if not isinstance(token, six.string_types):
+            raise AuthenticationError(host, reason, permanent=False) from error
+        if not isinstance(token, str):
             raise AuthenticationError(host, "the token provider returned %s, not a string" % type(token).__name__)
         if not TOKEN_SYNTAX.match(token):
             raise AuthenticationError(
                 host, "the token provider returned an invalid token: it is empty or has characters such as whitespace"
             )
-        raise gen.Return(token)
+        return token
 
 
 def extension_names(mechanism):
@@ -114,9 +113,9 @@ def proxy_use(mechanism):
 
 def _check_extensions(extensions):
     for name, value in extensions.items():
-        if not isinstance(name, six.string_types) or not _EXTENSION_NAME.match(name) or name == "auth":
+        if not isinstance(name, str) or not _EXTENSION_NAME.match(name) or name == "auth":
             raise ConfigurationError('an extension name must contain only letters and cannot be "auth"')
-        if not isinstance(value, six.string_types) or not _EXTENSION_VALUE.match(value):
+        if not isinstance(value, str) or not _EXTENSION_VALUE.match(value):
             raise ConfigurationError("extension %s must be a string of printable ASCII characters" % name)
     return dict(extensions)
 

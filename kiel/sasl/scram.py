@@ -84,12 +84,12 @@ class Scram(Mechanism):
                 None, hashlib.pbkdf2_hmac, self._hash().name, six.ensure_binary(self._password), salt, iterations
             )
             self._salted = (salt, iterations), salted
-        raise gen.Return(salted)
+        return salted
 
     @gen.coroutine
     def _prove(self, salting, said, last):
         salted = yield salting
-        raise gen.Return(b"%s,p=%s" % (last, base64.b64encode(proof(self._hash, salted, said))))
+        return b"%s,p=%s" % (last, base64.b64encode(proof(self._hash, salted, said)))
 
 
 def proof(hash, salted, said):
@@ -120,7 +120,7 @@ def _read_challenge(host, answer, nonce):
     try:
         salt = base64.b64decode(found.group("salt"))
     except (binascii.Error, TypeError):
-        six.raise_from(AuthenticationError(host, "the broker's SCRAM salt is not valid base64"), None)
+        raise AuthenticationError(host, "the broker's SCRAM salt is not valid base64") from None
     return _Challenge(found.group("nonce"), salt, iterations)
 
 

@@ -9,12 +9,8 @@ import os
 import signal
 import threading
 
-import six
-
 from kiel.signals import STOP_SIGNALS, install_restarting
 
-if six.PY2:
-    import multiprocessing.util
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, Dict, List  # noqa: F401
@@ -39,11 +35,6 @@ class ChildSignals(object):
 
     def start(self):
         # type: () -> None
-        if six.PY2 and self._resets:
-            # Python 2.7 has no fork hook, except for the children of multiprocessing.
-            multiprocessing.util.register_after_fork(self, lambda _: _after_fork_in_child())
-            for number in STOP_SIGNALS:
-                self._reset_on_arrival(number)
         self.note_installed()
         _active.append(self)
 

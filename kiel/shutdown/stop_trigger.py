@@ -3,7 +3,6 @@
 import os
 import signal
 
-import six
 from tornado import ioloop, process
 from tornado.concurrent import Future
 
@@ -44,7 +43,7 @@ class StopTrigger(object):
                 signals.add_handler(self._signal_loop, number, self._on_signal)
         except (RuntimeError, ValueError) as error:  # The type depends on the event loop.
             text = "run_until_stopped() cannot install its signal handlers (%s); in a thread, use kiel.shut_down()"
-            six.raise_from(type(error)(text % error), error)
+            raise type(error)(text % error) from error
         self._child_signals.start()
         for task in self._tasks:
             task.add_done_callback(lambda _: self._trigger("an application task finished"))
@@ -60,7 +59,7 @@ class StopTrigger(object):
         handler = self._sigterm_repeats.application_handler()
         for number in signals.STOP_SIGNALS:
             signals.remove_handler(self._signal_loop, number)
-        if handler is not None and not six.PY2:
+        if handler is not None:
             # The event loop has also reset this handler, which outlasts every other kind of shutdown on Python 3.
             signal.signal(signal.SIGTERM, handler)
         signal.signal(signal.SIGINT, signal.default_int_handler)

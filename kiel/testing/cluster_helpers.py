@@ -121,7 +121,7 @@ class ClusterHelpers(object):
         try:
             return self._submit(operation).result()
         except ApiError as error:
-            six.raise_from(ConfigurationError(error.args[0]), None)
+            raise ConfigurationError(error.args[0]) from None
 
     # Topics
 
@@ -138,7 +138,7 @@ class ClusterHelpers(object):
         settings.whole("replication", replication, 1, len(self.brokers))
         if not isinstance(configs, (dict, type(None))):
             raise ConfigurationError("configs must be a dict, not %s" % settings.describe(configs))
-        overrides = {key: six.text_type(value) for key, value in (configs or {}).items()}
+        overrides = {key: str(value) for key, value in (configs or {}).items()}
         self._call(lambda store: store.create_topic(name, partitions, replication, overrides))
 
     def delete_topic(self, name):
@@ -297,8 +297,8 @@ class CatchUpWait(object):
                 reason = error.args[0]
             if clock.now() >= self._deadline:
                 raise DeadlineError("Group %s did not catch up in %g ms. %s" % (self._group, self._timeout_ms, reason))
-            raise gen.Return(False)
-        raise gen.Return(True)
+            return False
+        return True
 
 
 def _serializers(topic, serializer, key_serializer):

@@ -19,7 +19,7 @@ def _invoke(function, args):
     # type: (Callable[..., Any], Any) -> Any
     result = function(*args)
     is_pending = not isinstance(result, (list, dict)) and awaitable_results.is_awaitable(result)
-    raise gen.Return((yield result) if is_pending else result)
+    return (yield result) if is_pending else result
 
 
 class InlineExecutor(object):
@@ -63,9 +63,8 @@ class LoopThread(object):
         except Exception as error:
             started.set_exception(error)
             return
-        if six.PY3:
-            # Long polls must end even while an application's test freezes time.monotonic().
-            loop.asyncio_loop.time = clock.now
+        # Long polls must end even while an application's test freezes time.monotonic().
+        loop.asyncio_loop.time = clock.now
         loop.add_callback(started.set_result, loop)
         loop.start()
         loop.close(all_fds=True)

@@ -4,7 +4,6 @@ import collections
 import errno
 import socket
 
-import six
 from tornado import gen
 from tornado.concurrent import is_future
 
@@ -93,7 +92,7 @@ class EmbeddedBroker(BrokerServer):
                 " Stop the process that uses the port, or choose another." if error.errno == errno.EADDRINUSE else ""
             )
             text = "Embedded broker %d cannot listen on %s: %s.%s"
-            six.raise_from(KielError(text % (self.node_id, self.address, error.strerror or error, advice)), None)
+            raise KielError(text % (self.node_id, self.address, error.strerror or error, advice)) from None
 
     def down(self):
         # type: () -> None

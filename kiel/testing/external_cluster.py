@@ -102,7 +102,7 @@ class KafkaStore(object):
         yield self._admin.connect()
         self._is_connected = True
         brokers = sorted(self._admin.cluster.brokers.items())
-        raise gen.Return([settings.address_text(broker.host, broker.port) for _, broker in brokers])
+        return [settings.address_text(broker.host, broker.port) for _, broker in brokers]
 
     @gen.coroutine
     def config_differences(self, required):
@@ -115,7 +115,7 @@ class KafkaStore(object):
                 actual = found[name].value if name in found else None
                 if actual is None or sorted(items(actual)) != sorted(items(value)):
                     differences.add("%s is %s, not %s" % (name, actual or "not set", value))
-        raise gen.Return(sorted(differences))
+        return sorted(differences)
 
     @gen.coroutine
     def close(self):
@@ -203,7 +203,7 @@ class KafkaStore(object):
                     raise
                 yield self._await_metadata(topic, True)
         described = yield self._admin.describe_topics(topic)
-        raise gen.Return(sorted(described[topic].partitions))
+        return sorted(described[topic].partitions)
 
     @gen.coroutine
     def append(self, topic, rows_by_partition):
@@ -233,7 +233,7 @@ class KafkaStore(object):
             found = yield self.read_page(reader)
         finally:
             yield self.close_reader(reader)
-        raise gen.Return(min(found, key=lambda record: record.partition) if found else None)
+        return min(found, key=lambda record: record.partition) if found else None
 
     def reader(self, topic, isolation_level, starts=None):
         # type: (str, str, Optional[Dict[int, int]]) -> TopicReader
@@ -318,7 +318,7 @@ class TopicReader(object):
             if clock.now() > deadline:
                 raise DeadlineError("Topic %s could not be read in %d s." % (topic, TIMEOUT_SECONDS))
             found = yield self._consumer.consume_records(topic)
-        raise gen.Return(found)
+        return found
 
 
 @gen.coroutine
@@ -329,4 +329,4 @@ def _checked(operation):
         result = yield operation
     except BrokerError as error:
         raise ApiError(error.code, str(error))
-    raise gen.Return(result)
+    return result

@@ -1,8 +1,6 @@
 """What tests call APIs and errors, as the numbers that Kafka knows them by."""
 import numbers
 
-import six
-
 from kiel.exc import ConfigurationError
 from kiel.protocol import errors
 from kiel.testing import apis
@@ -24,7 +22,7 @@ def api_name(key):
 def api_key(api):
     """The key of `api`: a request class of kiel's, a name such as "produce", or the key itself."""
     api = getattr(api, "key", api)
-    if isinstance(api, six.string_types) and api in KEYS:
+    if isinstance(api, str) and api in KEYS:
         return KEYS[api]
     if isinstance(api, numbers.Integral) and not isinstance(api, bool) and 0 <= api < 2 ** 15:
         return api
@@ -36,7 +34,7 @@ def api_key(api):
 def error_code(error):
     """The code of `error`: a row of kiel.protocol.errors, a name, or the code itself."""
     error = getattr(error, "code", error)
-    if isinstance(error, six.string_types):
+    if isinstance(error, str):
         if error in NAMES:
             return NAMES[error]
     elif isinstance(error, numbers.Integral) and not isinstance(error, bool):

@@ -209,7 +209,7 @@ class EmbeddedRegistry(object):
         :param references: {name: (subject, version)}
         """
         body = {
-            "schema": schema if isinstance(schema, six.string_types) else json.dumps(schema),
+            "schema": schema if isinstance(schema, str) else json.dumps(schema),
             "schemaType": settings.one_of("schema_type", schema_type, ("AVRO", "JSON", "PROTOBUF")),
             "references": [dict(name=name, subject=to[0], version=to[1]) for name, to in (references or {}).items()],
         }

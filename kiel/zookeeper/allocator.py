@@ -4,7 +4,6 @@ import functools
 import os
 import sys
 
-import six
 from kazoo.exceptions import (
     AuthFailedError,
     ConnectionClosedError,
@@ -124,7 +123,7 @@ class PartitionAllocator(object):
         try:
             self.link = Link(self.hosts, seconds, options, self._session_changed)
         except Exception as error:
-            six.raise_from(invalid_options(error), None)
+            raise invalid_options(error) from None
         self._bell, self._news = futures.Bell(), futures.Bell()
         groups_path = chroot + "/kiel/groups"
         default_acl = options.get("default_acl")
@@ -218,7 +217,7 @@ class PartitionAllocator(object):
         while self._state in JOINING:
             if not failure.is_retriable or clock.now() >= deadline:
                 reason = "no response within %d ms%s" % (timeout_ms, self.link.connection_error_suffix)
-                raise gen.Return(failure.error or self._error(reason))
+                return failure.error or self._error(reason)
             yield self._wait_for_news(min(LOOK_AGAIN_SECONDS, deadline - clock.now()))
             # Each retry clears the failure, and the deadline may pass during one.
             failure = self._failure or failure
@@ -303,7 +302,7 @@ class PartitionAllocator(object):
                 taken |= mine
         if session_id != self.link.session_id or self.link.session.state == "lost":
             taken, unanswered = set(), set(places)
-        raise gen.Return((frozenset(taken), frozenset(unanswered)))
+        return (frozenset(taken), frozenset(unanswered))
 
     @gen.coroutine
     def _try(self, method, tps):
@@ -313,7 +312,7 @@ class PartitionAllocator(object):
         except Exception as error:
             self._fail(error)
             return
-        raise gen.Return(result)
+        return result
 
     @gen.coroutine
     def release(self, places):
@@ -553,7 +552,7 @@ class PartitionAllocator(object):
             self._seeded_list = self._shared_set.created
         elif known is not self.partitions:
             self._seeds -= self.partitions - known
-        raise gen.Return(known or frozenset())
+        return known or frozenset()
 
     @gen.coroutine
     def _read(self):

@@ -3,7 +3,6 @@
 import json
 import logging
 
-import six
 from kazoo.client import KazooState
 from kazoo.exceptions import KazooException, NoAuthError, NoNodeError
 from tornado import gen
@@ -60,7 +59,7 @@ class GroupInspector(object):
         try:
             self._bridge = Bridge(self._hosts, SESSION_SECONDS, options, self._state_changed, max_log_level)
         except Exception as error:
-            six.raise_from(invalid_options(error), None)
+            raise invalid_options(error) from None
 
     def _state_changed(self, state, *_):
         # type: (str, *object) -> None
@@ -72,7 +71,7 @@ class GroupInspector(object):
         # type: () -> Any
         """Return the sorted group names."""
         names = yield self._children(self._root)
-        raise gen.Return(sorted(names))
+        return sorted(names)
 
     def member_names(self, group):
         # type: (str) -> Future[List[str]]
@@ -89,7 +88,7 @@ class GroupInspector(object):
         """Return {member name: {topic: [owned partitions]}}, which is empty for an unknown group."""
         names = yield self.member_names(group)
         if not names:
-            raise gen.Return({})
+            return {}
         root = "%s/%s" % (self._root, group)
         topics = yield self._children(root + "/owners")
         found = {name: {} for name in names}  # type: Dict[str, Dict[str, List[int]]]
@@ -99,7 +98,7 @@ class GroupInspector(object):
             for owner, number in sorted(zip(owners, map(int, numbers))):
                 if owner in found:
                     found[owner].setdefault(topic, []).append(number)
-        raise gen.Return(found)
+        return found
 
     @futures.public_coroutine
     def subscribed_partitions(self, group):
@@ -118,8 +117,8 @@ class GroupInspector(object):
             raise ZooKeeperError(text % (self._hosts, root, error))
         # None means all topics. A member that has exceeded max_poll_interval_ms lists none, so any may be its own.
         if None in subscriptions or [] in subscriptions:
-            raise gen.Return(tps)
-        raise gen.Return({(topic, number) for topic, number in tps if topic in topics})
+            return tps
+        return {(topic, number) for topic, number in tps if topic in topics}
 
     @gen.coroutine
     def _text(self, path):
@@ -128,8 +127,8 @@ class GroupInspector(object):
         try:
             data, _ = yield self._request("get", path)
         except NoNodeError:
-            raise gen.Return("")
-        raise gen.Return((data or b"").decode("utf-8", "replace"))
+            return ""
+        return (data or b"").decode("utf-8", "replace")
 
     @gen.coroutine
     def _children(self, path):
@@ -138,7 +137,7 @@ class GroupInspector(object):
             names = yield self._request("get_children", path)
         except NoNodeError:
             names = []
-        raise gen.Return(names)
+        return names
 
     @gen.coroutine
     def _request(self, method, path):
@@ -155,7 +154,7 @@ class GroupInspector(object):
                 text = "ZooKeeper at %s: access to %s is denied; check auth_data in zk_options"
                 raise AccessDenied(text % (self._hosts, path))
             raise ZooKeeperError("ZooKeeper at %s: could not read %s: %r" % (self._hosts, path, error))
-        raise gen.Return(result)
+        return result
 
     @gen.coroutine
     def _connect(self):

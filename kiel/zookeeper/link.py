@@ -180,7 +180,7 @@ class Link(object):
         except gen.TimeoutError:
             log.info("ZooKeeper at %s is not responding; the session remains until it times out", self._hosts)
             self._bridge.leave_nobody_waiting()
-        raise gen.Return(ended.done())
+        return ended.done()
 
     def _state_changed(self, state, session_id, granted_seconds):
         if self._has_ended:

@@ -61,7 +61,7 @@ class OwnerCleanup(object):
             topics = yield self._link.call("get_children", self._path, watch=self._run_again)
         except NoNodeError:
             topics = []
-        raise gen.Return(topics)
+        return topics
 
     @gen.coroutine
     def _delete_empty(self, paths):

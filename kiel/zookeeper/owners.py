@@ -69,7 +69,7 @@ class Owners(object):
             mine.update(tp for tp, found in zip(free, looks) if found == MINE)
             self._is_taken.update((tp, False) for tp, found in zip(free, looks) if found == ANOTHERS)
             free = [tp for tp, found in zip(free, looks) if found == FREE]
-        raise gen.Return(mine)
+        return mine
 
     @gen.coroutine
     def _make(self, tps):
@@ -80,9 +80,9 @@ class Owners(object):
                 yield self._link.transact(
                     [("create", (self.path_of(tp), self._data, None, True)) for tp in tps]
                 )
-                raise gen.Return(True)
+                return True
             except NodeExistsError:
-                raise gen.Return(False)
+                return False
             except NoNodeError:
                 # Transactions make no paths. Topics are new once.
                 yield self._create_parents()
@@ -98,8 +98,8 @@ class Owners(object):
             _, stat = yield self._link.call("get", self.path_of(tp), watch=note_free)
         except NoNodeError:
             self._watches.pop(tp, None)
-            raise gen.Return(FREE)
-        raise gen.Return(MINE if stat.ephemeralOwner == self._link.session_id else ANOTHERS)
+            return FREE
+        return MINE if stat.ephemeralOwner == self._link.session_id else ANOTHERS
 
     def release(self, tps):
         """Let others have these. Return a Future of whether they can; otherwise the call must be repeated."""
@@ -124,7 +124,7 @@ class Owners(object):
             found = yield self._find_mine(tps)
             if state_changes != self._link.state_changes:
                 # kazoo would send the transaction on another connection, where the lookup may no longer hold.
-                raise gen.Return(False)
+                return False
             mine = [tp for tp in found if not self._is_taken.get(tp)]
             if mine:
                 # If the session has ended all the same, and kazoo has begun another, these may be another member's.
@@ -132,16 +132,16 @@ class Owners(object):
                 yield self._link.transact(
                     [("check", (self._member_path, -1))] + [("delete", (self.path_of(tp),)) for tp in mine]
                 )
-        raise gen.Return(True)
+        return True
 
     @gen.coroutine
     def _find_mine(self, tps):
         """Return those whose znodes belong to this session."""
         stats = yield _all_of({tp: self._link.call("exists", self.path_of(tp)) for tp in tps})
         session_id = self._link.session_id
-        raise gen.Return([
+        return [
             tp for tp, stat in stats.items() if stat is not None and stat.ephemeralOwner == session_id
-        ])
+        ]
 
     @gen.coroutine
     def owned(self, topic):
@@ -150,7 +150,7 @@ class Owners(object):
             names = yield self._link.call("get_children", "%s/%s" % (self._path, topic))
         except NoNodeError:
             names = []
-        raise gen.Return({int(name) for name in names if name.isdigit()})
+        return {int(name) for name in names if name.isdigit()}
 
     def path_of(self, tp):
         return "%s/%s/%d" % ((self._path,) + tp)

@@ -3,7 +3,6 @@ import functools
 import json
 import uuid
 
-import six
 from kazoo.exceptions import KazooException, NodeExistsError, NoNodeError
 from tornado import gen
 
@@ -52,7 +51,7 @@ class Party(object):
         while True:
             try:
                 yield self._writer.write("create", data, ephemeral=True)
-                raise gen.Return(True)
+                return True
             except NoNodeError:
                 yield self._create_parents()
                 yield self._link.call("ensure_path", self._path)
@@ -66,9 +65,9 @@ class Party(object):
             if stat.ephemeralOwner == self._link.session_id:
                 if known != data:
                     yield self._writer.write("set", data)
-                raise gen.Return(True)
+                return True
             if read_json(known).get("id") != self.id:
-                raise gen.Return(False)
+                return False
             # It is this very member's, from a session that is over for it.
             yield remove(self._link, self.node)
 
@@ -76,7 +75,7 @@ class Party(object):
     def is_member(self):
         """Whether this member's node is there, and of this session."""
         stat = yield self._link.call("exists", self.node)
-        raise gen.Return(stat is not None and stat.ephemeralOwner == self._link.session_id)
+        return stat is not None and stat.ephemeralOwner == self._link.session_id
 
     @gen.coroutine
     def members(self):
@@ -94,7 +93,7 @@ class Party(object):
             self._current.difference_update(changed)
             raise
         yield futures.in_slices(self._take_in(names, dict(zip(changed, read))))
-        raise gen.Return(dict(self._wanted))
+        return dict(self._wanted)
 
     @gen.coroutine
     def _get(self, name):
@@ -105,8 +104,8 @@ class Party(object):
             )
         except NoNodeError:
             self._current.discard(name)
-            raise gen.Return(None)
-        raise gen.Return(data)
+            return None
+        return data
 
     def _changed(self, name):
         self._current.discard(name)
@@ -123,7 +122,7 @@ class Party(object):
                 wanted[name] = same.setdefault(topics, topics)
                 self._reading[name] = _reading(fields) if topics is None else wanted[name]
                 cluster_id = fields.get("cluster_id")
-                self.cluster_ids[name] = cluster_id if isinstance(cluster_id, six.text_type) else None
+                self.cluster_ids[name] = cluster_id if isinstance(cluster_id, str) else None
             yield
         self._wanted = wanted
         self._reading = {name: self._reading[name] for name in wanted}
@@ -168,4 +167,4 @@ def _reading(fields):
 def _topics(told):
     """The frozenset of topics that a member wants; None for all."""
     topics = told.get("topics")
-    return frozenset(each for each in topics if isinstance(each, six.text_type)) if isinstance(topics, list) else None
+    return frozenset(each for each in topics if isinstance(each, str)) if isinstance(topics, list) else None

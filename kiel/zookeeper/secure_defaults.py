@@ -1,6 +1,5 @@
 """Completes ``zk_options``, because kazoo's own defaults accept any host's certificate and leave znodes writable."""
 
-import six
 from kazoo.security import CREATOR_ALL_ACL, READ_ACL_UNSAFE
 
 from kiel.exc import ConfigurationError
@@ -21,12 +20,10 @@ def kazoo_options(zk_options):
     try:
         options = dict(zk_options or {})
     except (TypeError, ValueError) as error:
-        six.raise_from(invalid_options(error), None)
+        raise invalid_options(error) from None
     if options.get("auth_data") or options.get("sasl_options"):
         # Anyone may read, so that the commands need no credentials. The znodes hold no secret.
         options.setdefault("default_acl", CREATOR_ALL_ACL + READ_ACL_UNSAFE)
     if options.get("use_ssl") and options.get("verify_certs", True):
         options.setdefault("check_hostname", True)
-    if six.PY2 and options.pop("check_hostname", False):
-        raise ConfigurationError(_NO_HOST_NAME_CHECK)
     return options

@@ -50,7 +50,7 @@ class SharedSet(object):
             self.created = (stat.czxid, stat.ctime) if stat is not None else None
             # (A node that isn't there tells nobody when it comes.)
             self._is_current = self._is_current and stat is not None
-        raise gen.Return(self._items)
+        return self._items
 
     def _changed(self):
         self._is_current = False
@@ -105,7 +105,7 @@ class SharedSet(object):
         try:
             data, stat = yield self._link.call("get", self._path, watch=watch)
         except NoNodeError:
-            raise gen.Return(({}, None))
+            return ({}, None)
         try:
             found = json.loads(data.decode("utf-8")) if data else []
             if not isinstance(found, list):
@@ -114,7 +114,7 @@ class SharedSet(object):
         except (AttributeError, TypeError, ValueError) as error:
             text = "ZooKeeper node %s does not hold a JSON list of partitions: %s; remove the node to reset it"
             raise ZooKeeperError(text % (self._path, error))
-        raise gen.Return((tps, stat))
+        return (tps, stat)
 
     def _split(self, partitions):
         """Steps to {"topic:number": (topic, number)}; an error for what is none."""

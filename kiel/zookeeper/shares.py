@@ -2,7 +2,7 @@
 import collections
 import itertools
 
-from six.moves import reprlib
+import reprlib
 
 from kiel import awaitable_results, callback_errors, settings
 from kiel.exc import AllocationError, ConfigurationError

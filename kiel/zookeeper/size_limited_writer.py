@@ -54,7 +54,7 @@ class SizeLimitedWriter(object):
             self._refused_size = size
             self._retry_at = clock.now() + RETRY_SECONDS
             raise self._too_large(size)
-        raise gen.Return(result)
+        return result
 
     def _too_large(self, size):
         # type: (int) -> ZooKeeperError

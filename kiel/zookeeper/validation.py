@@ -4,7 +4,7 @@ import numbers
 import re
 
 from kazoo.hosts import collect_hosts
-from six.moves import reprlib
+import reprlib
 
 from kiel import escaping, settings
 from kiel.exc import ConfigurationError

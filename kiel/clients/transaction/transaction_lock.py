@@ -1,7 +1,5 @@
 """Limits a producer to one transaction at a time, and checks that each record joins the intended one."""
 
-import sys
-
 from tornado import gen
 
 from kiel import escaping, futures
@@ -21,13 +19,10 @@ if False:  # Python 2.7 has no typing module.
 
 log = escaping.logger(__name__)
 
-if sys.version_info >= (3, 7):
-    import contextvars
+import contextvars
 
-    # The Blocks that the running code is inside or was started from, innermost first
-    _blocks = contextvars.ContextVar("kiel.transaction_blocks", default=())  # type: contextvars.ContextVar[Sequence[Block]]
-else:
-    _blocks = None
+# The Blocks that the running code is inside or was started from, innermost first
+_blocks = contextvars.ContextVar("kiel.transaction_blocks", default=())  # type: contextvars.ContextVar[Sequence[Block]]
 
 _WAS_IN_DOUBT = "transactional id %s: the commit with an unknown outcome failed: %s"
 

@@ -415,7 +415,7 @@ class BrokerMember(Member):
             connection = yield futures.within(wait_ms / 1000.0, self._client.cluster.connection(broker_id, LANE))
         except util.TimeoutError:
             raise BrokerConnectionError("broker %d" % broker_id, "connect", "no connection within %d ms" % wait_ms)
-        raise gen.Return(connection)
+        return connection
 
     @gen.coroutine
     def _send(self, broker_id, request, timeout_ms, lane):
@@ -423,8 +423,8 @@ class BrokerMember(Member):
         try:
             results = yield self._client.send({broker_id: request}, timeout_ms, lane)
         except KielError as error:
-            raise gen.Return(error)
-        raise gen.Return(results[broker_id])
+            return error
+        return results[broker_id]
 
     # -- the application
 

@@ -2,8 +2,6 @@
 import collections
 import numbers
 
-import six
-
 from kiel import awaitable_results, callback_errors
 from kiel.exc import AllocationError
 from kiel.groups import Subscription
@@ -75,11 +73,11 @@ class CheckedAssignor(object):
 def _assigns_in_steps(protocol):
     """Whether what assign does is kiel's own, and not that of a class that was derived from one of kiel's."""
     assign = getattr(protocol.assign, "__func__", None)
-    return isinstance(protocol, JavaProtocol) and assign is six.get_unbound_function(JavaProtocol.assign)
+    return isinstance(protocol, JavaProtocol) and assign is JavaProtocol.assign
 
 
 def _bytes(given):
-    if not isinstance(given, six.binary_type):
+    if not isinstance(given, bytes):
         raise TypeError("expected bytes")
     return given
 
@@ -87,7 +85,7 @@ def _bytes(given):
 def _subscription(given):
     if not isinstance(given, Subscription):
         raise TypeError("expected a Subscription")
-    if isinstance(given.topics, six.string_types):
+    if isinstance(given.topics, str):
         raise TypeError("Subscription.topics must be a list")
     topics = [_topic(topic) for topic in given.topics]
     return given._replace(topics=topics, owned=[(_topic(topic), _number(each)) for topic, each in given.owned])
@@ -100,7 +98,7 @@ def _share(given):
 
 
 def _topic(given):
-    if not isinstance(given, six.string_types):
+    if not isinstance(given, str):
         raise TypeError("%r is not a topic name" % (given,))
     return given
 

@@ -137,7 +137,7 @@ class ClassicMember(BrokerMember):
         (group,) = result.groups
         if group.error_code:
             raise self._error(group.error_code)
-        raise gen.Return(group)
+        return group
 
     def _build_join(self, action):
         # Until a new pattern has its listing, ``subscribed`` may lack topics that would cause no further rebalance.

@@ -67,7 +67,7 @@ class GroupLeader(object):
         assignments = yield futures.in_slices(share(protocol, read, partitions))
         if len(read) > 1:
             yield self._tasks.sleep_unless_closed(FOLLOWERS_FIRST_SECONDS)
-        raise gen.Return(assignments)
+        return assignments
 
     def follow(self, protocol_name, members):
         # type: (str, Iterable[JoinGroupResponseMember]) -> None
@@ -88,13 +88,13 @@ class GroupLeader(object):
             return
         previous_topics = protocol.read_metadata(own[0].member_metadata, instance_id).topics
         if set(previous_topics) != set(self._subscription.topics):
-            raise gen.Return(previous_topics)
+            return previous_topics
         assigned = yield futures.in_slices(read_assignments(protocol, group.members))
         yield self._load_metadata(assigned)
         existing = self._client.cluster.topics
         is_outdated = any(topic in existing and set(existing[topic]) != assigned[topic] for topic in assigned)
         self._untrack(assigned)
-        raise gen.Return([] if is_outdated else None)
+        return [] if is_outdated else None
 
     @gen.coroutine
     def needs_rebalance(self, group):
@@ -102,14 +102,14 @@ class GroupLeader(object):
         """Whether the group is stable, and would leave a partition that this leader knows unassigned."""
         protocol = self._protocols.get(group.protocol_data)
         if protocol is None or group.group_state != "Stable":
-            raise gen.Return(False)
+            return False
         assigned = yield futures.in_slices(read_assignments(protocol, group.members))
         unassigned = {(topic, each) for topic, ids in self._partitions.items() for each in set(ids) - assigned[topic]}
         if unassigned and protocol.is_cooperative:
             # A moving partition is unassigned until its owner has revoked it. That owner then starts a rebalance.
             owned = yield futures.in_slices(read_owned(protocol, group.members))
-            raise gen.Return(unassigned.isdisjoint(owned))
-        raise gen.Return(bool(unassigned))
+            return unassigned.isdisjoint(owned)
+        return bool(unassigned)
 
     def _untrack(self, topics):
         # type: (Iterable[str]) -> None

@@ -5,8 +5,6 @@ import sys
 import threading
 import traceback
 
-import six
-
 from kiel import clock
 
 log = logging.getLogger(__name__)
@@ -53,10 +51,9 @@ class Watchdog(object):
     def start(self):
         self._process = os.getpid()
         self._begin_turn()
-        if six.PY3:
-            thread = threading.Thread(target=self._watch, name="kiel-watchdog")
-            thread.daemon = True
-            thread.start()
+        thread = threading.Thread(target=self._watch, name="kiel-watchdog")
+        thread.daemon = True
+        thread.start()
 
     def stop(self):
         self._alarm.stop()
@@ -90,7 +87,7 @@ class Watchdog(object):
             log.info("the event loop resumed after being blocked for %.1f s", held)
         elif held > self._limit:
             what = "the event loop was blocked"
-            if six.PY3 and turn.watched < held / 2:
+            if turn.watched < held / 2:
                 what = "this process was stalled (it was suspended, or C code held the GIL)"
             log.warning("%s for %.1f s: %s", what, held, self._late)
 

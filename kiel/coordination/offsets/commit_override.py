@@ -65,7 +65,7 @@ class CommitOverride(object):
         # type: (Dict[TP, int]) -> Any
         """Commit {tp: offset}, and return {tp: None or the KielError}."""
         if self._group.member.commit_generation is None:
-            raise gen.Return(dict.fromkeys(sent, DeadlineError("cannot confirm that this member owns its partitions")))
+            return dict.fromkeys(sent, DeadlineError("cannot confirm that this member owns its partitions"))
         self._group.assignment.fetcher.note_change()
         running = Future()  # type: Future[None]
         self._group.assignment.starting.running_commit = running
@@ -81,7 +81,7 @@ class CommitOverride(object):
             self._group.assignment.starting.running_commit = None
             futures.resolve(running, None)
             self._group.assignment.fetcher.note_change()
-        raise gen.Return(dict.fromkeys(sent, failure))
+        return dict.fromkeys(sent, failure)
 
     def offsets(self):
         # type: () -> Dict[TP, int]

@@ -205,7 +205,7 @@ class CommitSender(object):
         self._outage.attempt_ended(results)
         self._commits.end_attempt(results, numbers)
         self._commits.note_outcome(clock.now(), tenures, results)
-        raise gen.Return(results)
+        return results
 
     @futures.delegating
     def recommit(self, tps, select):
@@ -220,7 +220,7 @@ class CommitSender(object):
             results.update((yield self._send_with_fallbacks(select(fetched))))
         finally:
             self.lock.release()
-        raise gen.Return({tp: result for tp, result in results.items() if isinstance(result, KielError)})
+        return {tp: result for tp, result in results.items() if isinstance(result, KielError)}
 
     def _send_with_fallbacks(self, commits):
         # type: (Dict[TP, Committed]) -> Any
@@ -237,7 +237,7 @@ class CommitSender(object):
             if not isinstance(error, BrokerError):
                 # A commit without a response may have been stored.
                 self._offsets.refresh.note(tp, commits[tp].offset, error is None)
-        raise gen.Return(results)
+        return results
 
     def _send_in_parts(self, commits):
         # type: (Dict[TP, Committed]) -> Any
@@ -267,16 +267,16 @@ class CommitSender(object):
                 left = refused + left
                 # If a single partition is refused, size is not the cause, and the others keep their error.
                 size = len(held) // 2
-        raise gen.Return(results)
+        return results
 
     def _send_once(self, commits):
         # type: (Dict[TP, Committed]) -> Any
         generation = self._group.member.commit_generation
         if generation is None:
-            raise gen.Return(dict.fromkeys(commits, DeadlineError(UNCONFIRMED)))
+            return dict.fromkeys(commits, DeadlineError(UNCONFIRMED))
         results = yield self._offsets.requests.commit(commits, generation)
         self.backoff.observe(results.values())
-        raise gen.Return(results)
+        return results
 
     @gen.coroutine
     def send_when_connected(self, requests, send):
@@ -290,11 +290,11 @@ class CommitSender(object):
             yield self._group.client.cluster.connection(broker_id, LANE)
         except KielError as error:
             self._group.client.cluster.heal()
-            raise gen.Return({broker_id: error})
+            return {broker_id: error}
         if request.api == "offset_commit" and self._group.member.commit_generation is None:
             reason = "ZooKeeper stopped responding"
         elif self._commits.tenures(tps) != tenures:
             reason = "a partition was revoked"
         else:
-            raise gen.Return((yield send()))
-        raise gen.Return({broker_id: DeadlineError("offset commit was not sent because %s" % reason)})
+            return (yield send())
+        return {broker_id: DeadlineError("offset commit was not sent because %s" % reason)}

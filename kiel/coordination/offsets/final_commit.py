@@ -43,7 +43,7 @@ class FinalCommit(object):
             left = yield self.flush(tps, min(deadline, ownership.commits_end) - clock.now())
         if not left and self._group.client.closing:
             yield self._offsets.refresh.before_close(owned, min(deadline, ownership.commits_end))
-        raise gen.Return(left)
+        return left
 
     @gen.coroutine
     def check_topics(self, topics):
@@ -74,11 +74,11 @@ class FinalCommit(object):
             left = list(filter(offsets.commits.is_left, tps))
             if left and group.autocommits and group.client.closing:
                 group.log_once.warning("%s", offsets.sender.exit_error(left))
-            raise gen.Return([])
+            return []
         if not group.autocommits:
             if not group.is_processing:
                 yield self.await_manual_commits(tps, seconds)
-            raise gen.Return([])
+            return []
         deadline = clock.now() + seconds
         attempt = 0
         while True:
@@ -86,7 +86,7 @@ class FinalCommit(object):
             try:
                 yield futures.within(deadline - clock.now(), committing) if offsets.step.is_overridden else committing
             except gen.TimeoutError:
-                raise gen.Return(sorted(set(tps).intersection(offsets.step.offsets())))
+                return sorted(set(tps).intersection(offsets.step.offsets()))
             left = sorted(filter(offsets.commits.is_left, tps))
             pause = group.tasks.backoff(attempt)
             attempt += 1
@@ -96,7 +96,7 @@ class FinalCommit(object):
             yield group.tasks.sleep_unless_closed(pause)
         if not is_over and offsets.explicit.running(tps):
             yield self.await_manual_commits(tps, deadline - clock.now())
-        raise gen.Return(left)
+        return left
 
     @gen.coroutine
     def await_manual_commits(self, tps, seconds):

@@ -39,7 +39,7 @@ class OffsetFetcher(object):
             failed = [results[tp] for tp in sorted(missing) if isinstance(results[tp], KielError)]
             found.update({tp: results[tp] for tp in missing if not isinstance(results[tp], KielError)})
             if not failed:
-                raise gen.Return(found)
+                return found
             pause = backoff_or_raise(self._group, operation, failed, attempt, began, seconds)
             attempt += 1
             yield self._backoff.wait(failed[0], pause, began + seconds)
@@ -56,4 +56,4 @@ class OffsetFetcher(object):
         """
         results = yield self._requests.fetch(tps, not for_metadata, for_metadata or skips_overrides, for_start)
         self._backoff.observe(each for each in results.values() if isinstance(each, KielError))
-        raise gen.Return(results)
+        return results

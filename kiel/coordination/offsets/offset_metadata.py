@@ -1,7 +1,5 @@
 """Adds the commit metadata and the leader epoch to an offset, and removes them if the coordinator refuses them."""
 
-import six
-
 from kiel.consuming import fingerprints
 from kiel.consuming.leader_epochs import UNKNOWN
 from kiel.coordination.offsets import commit_tags
@@ -28,7 +26,7 @@ class OffsetMetadata(object):
     @property
     def default(self):
         # type: () -> str
-        return six.u("committed by %s") % self._group.client.name
+        return "committed by %s" % self._group.client.name
 
     def attach(self, offsets, metadata):
         # type: (Mapping[TP, int], Union[str, Dict[TP, str], None]) -> Dict[TP, Committed]
@@ -90,7 +88,7 @@ class OffsetMetadata(object):
         code = getattr(error, "code", None)
         if code == _TOO_LARGE:
             self._note_refused(len(committed.metadata))
-            return committed._replace(metadata=six.u("")) if committed.metadata else None
+            return committed._replace(metadata="") if committed.metadata else None
         if code in _OTHER_EPOCH and committed.leader_epoch != UNKNOWN:
             return committed._replace(leader_epoch=UNKNOWN)
         return None

@@ -53,7 +53,7 @@ class OffsetRestorer(object):
         self._log_unrestored(missing - identified)
         if identified:
             failures.update((yield self._commit(identified)))
-        raise gen.Return(failures)
+        return failures
 
     @gen.coroutine
     def report(self, tps):
@@ -61,7 +61,7 @@ class OffsetRestorer(object):
         """Like ``restore``, but only log the offsets. A job may delete its group before it closes its consumer."""
         missing, failures = yield self._find_missing(tps)
         self._log_unrestored(missing)
-        raise gen.Return(failures)
+        return failures
 
     def _log_unrestored(self, tps):
         # type: (Set[TP]) -> None
@@ -83,7 +83,7 @@ class OffsetRestorer(object):
         if missing:
             # This follows the fetch, so that it sees a topic deletion that has removed the offsets.
             yield offsets.final.check_topics({topic for topic, _ in missing})
-        raise gen.Return((missing, failures))
+        return (missing, failures)
 
     @gen.coroutine
     def _commit(self, tps):
@@ -105,4 +105,4 @@ class OffsetRestorer(object):
             self._log_once.warning(VANISHED, self._group.name, describe(vanished))
         if not failures:
             self._log_once.discard(VANISHED)
-        raise gen.Return(failures)
+        return failures

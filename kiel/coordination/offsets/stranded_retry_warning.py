@@ -94,4 +94,4 @@ class StrandedRetryWarning(object):
             if tp[0] in unread and committed is not None and not isinstance(committed, KielError)
         }
         ends = (yield group.find_offsets(dict.fromkeys(offsets, LATEST), in_part=True)) if offsets else {}
-        raise gen.Return({tp: end.offset - offsets[tp] for tp, end in ends.items()})
+        return {tp: end.offset - offsets[tp] for tp, end in ends.items()}

@@ -56,7 +56,7 @@ class SkipChannel(object):
         # type: (Collection[TP]) -> Any
         """Return {tp: (offset, commit metadata)} for the partitions that have an entry. Raises KielError."""
         if not tps:
-            raise gen.Return({})
+            return {}
         topics = [
             OffsetFetchRequestTopic(name=topic, partition_indexes=partitions)
             for topic, partitions in by_topic(sorted(tps)).items()
@@ -71,20 +71,20 @@ class SkipChannel(object):
             self.disconnect()
             raise errors.exception(code, about="group %s" % self._group_id)
         found = [(name, each) for name, each in entries if each.metadata and not each.error_code]
-        raise gen.Return({(name, each.partition_index): (each.committed_offset, each.metadata) for name, each in found})
+        return {(name, each.partition_index): (each.committed_offset, each.metadata) for name, each in found}
 
     @gen.coroutine
     def write(self, entries):
         # type: (Dict[TP, Tuple[int, str]]) -> Any
         """Store {tp: (offset, commit metadata)}, and return the tps whose entry is worth another attempt."""
         if not entries:
-            raise gen.Return([])
+            return []
         commits = {tp: Committed(offset, -1, text) for tp, (offset, text) in entries.items()}
         topics = committed_by_topic(commits, OffsetCommitRequestTopic, OffsetCommitRequestPartition)
         try:
             response = yield self._send(OffsetCommitRequest(group_id=self._group_id, topics=topics))
         except KielError as error:
-            raise gen.Return([] if error.permanent else list(entries))
+            return [] if error.permanent else list(entries)
         retriable = [
             (topic.name, each.partition_index)
             for topic in response.named_topics()
@@ -93,7 +93,7 @@ class SkipChannel(object):
         ]
         if retriable:
             self.disconnect()
-        raise gen.Return(retriable)
+        return retriable
 
     def disconnect(self):
         # type: () -> None
@@ -114,7 +114,7 @@ class SkipChannel(object):
         except KielError:
             self.disconnect()
             raise
-        raise gen.Return(response)
+        return response
 
     @gen.coroutine
     def _find_coordinator(self):

@@ -9,7 +9,7 @@ a rewind, in a recreated topic or on another member. No step depends on a clock.
 import collections
 import random
 
-from six.moves import shlex_quote
+from shlex import quote as shlex_quote
 from tornado import gen
 
 from kiel import clock, escaping

@@ -73,7 +73,7 @@ class EarliestPolicy(object):
         for tp in undecided:
             del found[tp]
         found.update((yield self._zookeeper_offsets.inherit(undecided)))
-        raise gen.Return(found)
+        return found
 
     @gen.coroutine
     def _since_group_start(self, tps):
@@ -94,7 +94,7 @@ class EarliestPolicy(object):
                 lookups.append(new_partition_offsets.look_up(self._group.client, original, start.time))
         for offsets in (yield lookups):
             found.update(offsets)
-        raise gen.Return(found)
+        return found
 
     @gen.coroutine
     def _read_group_starts(self, tps):
@@ -109,7 +109,7 @@ class EarliestPolicy(object):
         for some in chunks([tp for tp in others if tp not in uncommitted], PARTITIONS_PER_REQUEST):
             fetched = yield self._group.offsets.fetch_once(some, for_metadata=True)
             yield futures.in_slices(self._note_commits(fetched, errors))
-        raise gen.Return(errors)
+        return errors
 
     def _note_commits(self, fetched, errors):
         # type: (Fetched, Dict[str, KielError]) -> Iterator[None]

@@ -37,4 +37,4 @@ def end_offsets(client, tps, since):
         # A broker whose clock has not reached `since` returns the end offset, which proves nothing.
         elif start is not None and 0 <= start < ends[tp]:
             found[tp] = ends[tp]
-    raise gen.Return(found)
+    return found

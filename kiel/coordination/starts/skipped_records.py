@@ -60,7 +60,7 @@ def count(group, starts, doubt):
             counts[tp] = offset
         elif offset is not None and offset < starts[tp]:
             counts[tp] = starts[tp] - offset
-    raise gen.Return(counts)
+    return counts
 
 
 def warn(group, counts, doubt):

@@ -92,11 +92,11 @@ class ZookeeperOffsets(object):
         unknown = [tp for tp in tps if tp not in self.settled] if tps and self.may_exist() else []
         found = dict.fromkeys(set(tps).difference(unknown), EARLIEST)  # type: Dict[TP, Union[int, KielError]]
         if not unknown:
-            raise gen.Return(found)
+            return found
         stored = yield self.fetch(unknown)
         if stored is None:
             found.update(dict.fromkeys(self._exhausted(unknown), EARLIEST))
-            raise gen.Return(found)
+            return found
         stored = yield self.without_recreated_topics(stored)
         for tp in unknown:
             self._failures.pop(tp, None)
@@ -105,7 +105,7 @@ class ZookeeperOffsets(object):
         inherited = [tp for tp in unknown if tp in stored and not isinstance(stored[tp], KielError)]
         if inherited:
             log.warning(_INHERITED, self._group.name, describe(inherited))
-        raise gen.Return(found)
+        return found
 
     def _exhausted(self, tps):
         # type: (List[TP]) -> List[TP]
@@ -132,7 +132,7 @@ class ZookeeperOffsets(object):
         ends = yield offsets_at(self._group.client, stored, LATEST)
         failed = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}
         recreated = {tp[0] for tp, end in ends.items() if tp not in failed and end is not None and stored[tp] > end}
-        raise gen.Return({tp: failed.get(tp, offset) for tp, offset in stored.items() if tp[0] not in recreated})
+        return {tp: failed.get(tp, offset) for tp, offset in stored.items() if tp[0] not in recreated}
 
     @gen.coroutine
     def fetch(self, tps):
@@ -151,7 +151,7 @@ class ZookeeperOffsets(object):
                 except KielError as error:
                     log.info("group %s: cannot check for offsets in ZooKeeper: %s", self._group.name, error)
                 else:
-                    raise gen.Return(offsets)
+                    return offsets
                 finally:
                     self._cluster.disconnect(broker_id, LANE)
 

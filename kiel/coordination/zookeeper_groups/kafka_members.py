@@ -66,7 +66,7 @@ def _state(group, broker_id, request):
     connection = yield group.client.cluster.connection(broker_id, LANE)
     result = read_description((yield connection.send(request)))
     if getattr(result, "name", None) in _NO_SUCH_GROUP:
-        raise gen.Return(DEAD)
+        return DEAD
     if isinstance(result, KielError):
         raise result
-    raise gen.Return(result.group_state)
+    return result.group_state

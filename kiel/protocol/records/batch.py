@@ -2,8 +2,6 @@
 
 import struct
 
-import six
-
 from kiel import compression, exc
 from kiel.protocol.records import chosen, crc32c, pure
 
@@ -141,7 +139,7 @@ class Batch(object):
 
     def _check_crc(self):
         value = 0
-        data = memoryview(self._data) if six.PY3 else self._data
+        data = memoryview(self._data)
         position, end = self._start + CRC_FROM, self._start + self.size
         while position < end:
             if value:

@@ -45,7 +45,7 @@ if implementation == "pure":
     decode_run = measure_run = hardware_crc32c = None
 
 hint = None
-if implementation == "pure" and sys.version_info >= (3,):
+if implementation == "pure":
     hint = "using the pure Python record codec, which is about five times slower than the compiled one; " + (
         "install a compiled wheel of kiel, or reinstall it with a C compiler, or set KIEL_PURE=1 to accept this"
         if is_fallback

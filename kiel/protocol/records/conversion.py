@@ -1,6 +1,5 @@
 """Converts an application's keys, values and headers to the types that builders accept."""
 
-import six
 
 if False:  # Python 2.7 has no typing module.
     from typing import Any, List, Optional, Tuple, Union  # noqa: F401
@@ -8,7 +7,7 @@ if False:  # Python 2.7 has no typing module.
     from _typeshed import MaybeNone  # noqa: F401
 
 # With two items, these would unpack like a (name, value) pair.
-_NOT_PAIRS = six.text_type, bytes, bytearray, dict, set, frozenset
+_NOT_PAIRS = str, bytes, bytearray, dict, set, frozenset
 
 
 def to_bytes(data, what="a key"):
@@ -16,7 +15,7 @@ def to_bytes(data, what="a key"):
     """Return a string as UTF-8, a bytes-like object as bytes, and None as None. Raise TypeError about `what`."""
     if data is None or type(data) is bytes:
         return data
-    if isinstance(data, six.text_type):
+    if isinstance(data, str):
         return data.encode("utf-8")
     if isinstance(data, (bytes, bytearray, memoryview)):
         return bytes(data.tobytes() if isinstance(data, memoryview) else data)

@@ -6,11 +6,7 @@ Python 2.7 has neither extension, and uses the package crc32c if it is installed
 as one call should be given so that it takes about a millisecond at most.
 """
 
-from __future__ import absolute_import
-
 import warnings
-
-import six
 
 from kiel.protocol.records import chosen
 
@@ -28,8 +24,6 @@ def _from_crc32c_package():
 
 
 crc32c, piece_bytes = chosen.hardware_crc32c, 1024 * 1024
-if six.PY2:
-    crc32c = _from_crc32c_package()
 if crc32c is None:
     try:
         # Without its extension, the package warns and uses Python code that is slower than crc32c_pure.

@@ -12,7 +12,6 @@ taken as the lowest byte of the integer, and the first bits of the data are its 
 
 import binascii
 
-import six
 
 _POLYNOMIAL = 0x82F63B78  # without x**32; the highest bit is x**0
 _ONE = 0x80000000  # the polynomial 1, as a remainder
@@ -34,7 +33,7 @@ def _make_table():
 
 
 def _by_table(data, state, table=_make_table()):
-    for octet in six.iterbytes(data):
+    for octet in data:
         state = table[(state ^ octet) & 255] ^ state >> 8
     return state
 
@@ -79,18 +78,8 @@ def _fold(piece, state):
     return _to_bytes(number, length // 8)
 
 
-if six.PY2:
+def _to_integer(data):
+    return int.from_bytes(data, "little")
 
-    def _to_integer(data):
-        return int(binascii.hexlify(data[::-1]), 16)
-
-    def _to_bytes(number, size):
-        return binascii.unhexlify("%0*x" % (2 * size, number))[::-1]
-
-else:
-
-    def _to_integer(data):
-        return int.from_bytes(data, "little")
-
-    def _to_bytes(number, size):
-        return number.to_bytes(size, "little")
+def _to_bytes(number, size):
+    return number.to_bytes(size, "little")

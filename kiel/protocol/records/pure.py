@@ -10,9 +10,6 @@ import collections
 import itertools
 import struct
 
-import six
-from six.moves import map
-
 from kiel import exc, generic_classes
 from kiel.protocol.records import varints
 from kiel.protocol.records.conversion import to_bytes
@@ -125,10 +122,6 @@ def decode(batch, data, position, end, step):
     ProtocolError for anything else.
     """
     octets = data
-    if six.PY2:
-        data = data[position:end]
-        octets = bytearray(data)
-        position, end = 0, len(data)
     done = 0
     while done < batch.count:
         most = min(step, batch.count - done)
@@ -377,11 +370,8 @@ def checked_headers(headers):
 
 def _encode_name(name):
     try:
-        if isinstance(name, six.text_type):
+        if isinstance(name, str):
             return name.encode("utf-8")
-        if six.PY2 and isinstance(name, str):
-            name.decode("utf-8")
-            return name
     except UnicodeError as error:
         raise exc.ProtocolError("a header's name cannot be encoded as UTF-8: %s" % error)
     raise exc.ProtocolError("a header's name must be a string, not %s" % type(name).__name__)
@@ -389,7 +379,7 @@ def _encode_name(name):
 
 def check_timestamp(timestamp):
     """ProtocolError unless it can be a record's timestamp."""
-    if not isinstance(timestamp, six.integer_types) or not NO_TIMESTAMP <= timestamp <= _MOST_INT64:
+    if not isinstance(timestamp, int) or not NO_TIMESTAMP <= timestamp <= _MOST_INT64:
         raise exc.ProtocolError("a timestamp must be milliseconds since 1970, or -1, not %r" % (timestamp,))
 
 

@@ -37,7 +37,7 @@ def handle_fetch(broker, call, error):
     try:
         session = broker.fetch_sessions.resolve(call.body, call.version)
     except ApiError as refusal:
-        raise gen.Return(fetch.FetchResponse(error_code=refusal.code))
+        return fetch.FetchResponse(error_code=refusal.code)
     may_wait = call.body.max_wait_ms > 0
     # Kafka does not wait for more than the response can hold.
     min_bytes = min(call.body.min_bytes, call.body.max_bytes)
@@ -55,7 +55,7 @@ def handle_fetch(broker, call, error):
         fetch.FetchableTopicResponse(topic=name, topic_id=topic_id, partitions=[data for _, data in partitions])
         for (name, topic_id), partitions in itertools.groupby(results, lambda result: result[0][:2])
     ]
-    raise gen.Return(fetch.FetchResponse(session_id=session.id, responses=topics))
+    return fetch.FetchResponse(session_id=session.id, responses=topics)
 
 
 def _read(broker, call, error, session):

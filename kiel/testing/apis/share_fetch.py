@@ -150,7 +150,7 @@ def handle_share_fetch(broker, call, error):
     try:
         session = _session(broker, call, error)
     except ApiError as refusal:
-        raise gen.Return(request.response(error_code=refusal.code, error_message=refusal.message))
+        return request.response(error_code=refusal.code, error_message=refusal.message)
     acknowledged = session.acknowledge(request, error)
     forgotten = {(topic.topic_id, each) for topic in request.forgotten_topics_data for each in topic.partitions}
     keys = collections.OrderedDict.fromkeys(list(session.partitions) + [key for key, _ in _named(request)])
@@ -166,7 +166,7 @@ def handle_share_fetch(broker, call, error):
     for key, fields in acknowledged.items():
         results.setdefault(key, {}).update(("acknowledge_" + name, value) for name, value in fields.items())
     classes = share_fetch.ShareFetchableTopicResponse, share_fetch.ShareFetchPartitionData
-    raise gen.Return(_response(broker, request, results, *classes, records=b""))
+    return _response(broker, request, results, *classes, records=b"")
 
 
 def handle_share_acknowledge(broker, call, error):

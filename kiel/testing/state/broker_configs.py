@@ -7,8 +7,6 @@ import collections
 import difflib
 import re
 
-import six
-
 from kiel import settings
 from kiel.exc import ConfigurationError
 from kiel.testing.state import configs
@@ -105,7 +103,7 @@ def parse_static(given):
             {_as_text(name): None if value is None else _as_text(value) for name, value in given.items()}
         )
     except ApiError as error:
-        six.raise_from(ConfigurationError(error.args[0]), None)
+        raise ConfigurationError(error.args[0]) from None
     value = BrokerConfigs(static).integer
     for lower, higher in _ORDERED:
         if value(lower) > value(higher):
@@ -121,7 +119,7 @@ def parse_static(given):
 
 def _as_text(value):
     # type: (object) -> str
-    return ",".join(map(six.text_type, value)) if isinstance(value, (list, tuple)) else six.text_type(value)
+    return ",".join(map(str, value)) if isinstance(value, (list, tuple)) else str(value)
 
 
 def parse_assignments(lines, option):

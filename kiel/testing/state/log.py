@@ -4,8 +4,6 @@ import bisect
 import collections
 import struct
 
-from six.moves import range
-
 from kiel.protocol import records
 from kiel.testing.state import batch_format
 from kiel.testing.state.errors import ApiError, codes

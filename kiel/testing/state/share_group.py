@@ -1,7 +1,5 @@
 """A share group (KIP-932): its members, and the delivery state of each record."""
 
-from six.moves import range
-
 from kiel.testing.state.errors import ApiError, codes
 from kiel.testing.state.group import CoordinatedGroup
 

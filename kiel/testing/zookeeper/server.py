@@ -133,7 +133,7 @@ class ClientConnection(object):
                 "the request exceeds jute.maxbuffer (%d bytes), or the client uses TLS or another protocol"
                 % MAX_REQUEST_BYTES
             )
-        raise gen.Return((yield self._stream.read_bytes(size)))
+        return (yield self._stream.read_bytes(size))
 
     def _send(self, message):
         # type: (bytes) -> None
