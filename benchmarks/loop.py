@@ -6,7 +6,6 @@
 A timer is scheduled about every millisecond. Its lag is how long other work on the event loop, such as an HTTP request,
 would have waited. The first measurement, on an idle loop, is the baseline.
 """
-from __future__ import print_function
 
 import argparse
 import json
@@ -62,7 +61,7 @@ def measure(what, work, total=None):
     row = "{:<10}{:>9.1f}{:>9.1f}{:>9.1f}{:>9.1f}".format(what, p50, p99, p999, delays[-1])
     print(row + "{:>12,.0f}".format(total / seconds) if total else row)
     sys.stdout.flush()
-    raise gen.Return(delays[-1])
+    return delays[-1]
 
 
 @gen.coroutine
@@ -74,7 +73,7 @@ def run(brokers, topic, total):
     yield measure("idle", lambda: gen.sleep(IDLE_SECONDS))
     yield measure("producing", lambda: produce(brokers, topic, total), total)
     delay = yield measure("consuming", lambda: consume(brokers, topic, total), total)
-    raise gen.Return(delay)
+    return delay
 
 
 def main():

@@ -10,8 +10,6 @@ A timer is scheduled every millisecond. The longest gap between ticks is reporte
 thread, which excludes other load on the machine, and in wall-clock time.
 """
 
-from __future__ import print_function
-
 import argparse
 import platform
 import subprocess
@@ -72,7 +70,7 @@ def timed(work: Callable[[], Any]) -> Any:
     yield work()
     elapsed = time.monotonic() - began[0], time.thread_time() - began[1]
     ticker.stop()
-    raise gen.Return(elapsed + (ticker.cpu_gap, ticker.wall_gap))
+    return elapsed + (ticker.cpu_gap, ticker.wall_gap)
 
 
 @gen.coroutine
@@ -98,7 +96,7 @@ def run(brokers: List[str], topics: Dict[str, int]) -> Any:
     start_up_times = yield timed(start_up)
     read_times = yield timed(read)
     yield consumer.close()
-    raise gen.Return((start_up_times, read_times))
+    return (start_up_times, read_times)
 
 
 def measure(total: int) -> float:

@@ -30,4 +30,4 @@ def rates(brokers, topic, should_stop):
                     break
         finally:
             yield consumer.close()
-    raise gen.Return(results)
+    return results

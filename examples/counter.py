@@ -8,7 +8,6 @@ The second form requires an existing topic (--topic) with several partitions.
 Each worker is a process running examples/worker.py. The workers coordinate only through ZooKeeper; this program reads
 their output.
 """
-from __future__ import print_function
 
 import argparse
 import collections

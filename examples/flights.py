@@ -14,7 +14,6 @@ pass --zookeeper.
 
 Ctrl-C closes the clients and exits.
 """
-from __future__ import print_function
 
 import argparse
 import itertools

@@ -1,5 +1,4 @@
 """Reports producer and consumer progress: bars on a terminal, periodic lines otherwise."""
-from __future__ import print_function
 
 import collections
 import sys

@@ -14,7 +14,6 @@ timeout replaces a killed process quickly; on Kafka, keep the default timeout.
 SIGTERM or Ctrl-C shuts a process down gracefully: it finishes the current batch, commits and leaves the group. The
 other members take over its partitions.
 """
-from __future__ import print_function
 
 import argparse
 import collections

@@ -9,7 +9,6 @@ batch, commits and leaves the group. The others take over its partitions immedia
 
 examples/counter.py produces records and starts several of these workers.
 """
-from __future__ import print_function
 
 import argparse
 import logging

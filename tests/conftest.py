@@ -10,7 +10,6 @@ import time
 
 import hypothesis
 import pytest
-import six
 from kazoo.handlers.threading import SequentialThreadingHandler
 
 from tests.support import kafka as kafka_servers
@@ -31,7 +30,7 @@ pytest.register_assert_rewrite(
 )
 
 # Files of what only Python 3 has: native coroutines, or confluent-kafka.
-collect_ignore_glob = ["*_py3.py"] if six.PY2 else []
+collect_ignore_glob = []
 
 # CI runs Kafka 0.8.2, 0.9 and 4.4. A test that has one of these versions as a parameter is a release test.
 RELEASE_BROKERS = {"0.10.2.2", "1.1.1", "2.8.2", "3.9.2"}
@@ -63,9 +62,8 @@ def collect_garbage():
 
     Freezing the survivors keeps later collections short.
     """
-    if six.PY3:
-        gc.collect()
-        gc.freeze()
+    gc.collect()
+    gc.freeze()
 
 
 class LogBook(logging.Handler):
@@ -103,9 +101,6 @@ class LogBook(logging.Handler):
         """Allow what Tornado logs about failed TLS handshakes, and about clients that leave a scripted broker."""
         self.allow("SSL Error on")
         self.allow("error on read")
-        if six.PY2:
-            # Tornado 5.1 logs a hostname mismatch as an uncaught exception.
-            self.records = [each for each in self.records if (each.exc_info or [None])[0] is not ssl.CertificateError]
 
     def lines(self):
         return ["%s %s: %s" % (r.levelname, r.name, r.getMessage()) for r in self.records]

@@ -1,7 +1,5 @@
 """Control characters never reach a log line."""
 
-from __future__ import unicode_literals
-
 import pytest
 
 from kiel import escaping

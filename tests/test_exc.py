@@ -4,7 +4,6 @@ import copy
 import pickle
 
 import pytest
-import six
 
 from kiel import Record, exc
 
@@ -20,8 +19,8 @@ SAMPLE_ARGUMENTS = {
     "unsent_count": 2,
     "failures": 5,
     "count": 2,
-    "cause": ValueError(six.u("\xe4")),
-    "results": {"t": exc.KielError(six.u("\xe4")), ("t", 0): None},
+    "cause": ValueError("\xe4"),
+    "results": {"t": exc.KielError("\xe4"), ("t", 0): None},
 }
 
 

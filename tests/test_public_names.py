@@ -5,7 +5,6 @@ import os
 import re
 
 import pytest
-import six
 
 import kiel
 from kiel import settings
@@ -17,9 +16,8 @@ CLIENTS = [
     kiel.GroupedConsumer("localhost", "g", "localhost"),
     kiel.Producer("localhost"),
 ]
-if six.PY3:
-    CLIENTS += [kiel.Admin("localhost"), kiel.ShareConsumer("localhost", "g", ["t"])]
-    CLIENTS += [kiel.BlockingProducer("localhost")]
+CLIENTS += [kiel.Admin("localhost"), kiel.ShareConsumer("localhost", "g", ["t"])]
+CLIENTS += [kiel.BlockingProducer("localhost")]
 
 
 def documented():

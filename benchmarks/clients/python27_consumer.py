@@ -31,7 +31,7 @@ def connect_kiel(job, topic):
         auto_offset_reset="earliest" if job["backlog"] else "latest",
     )
     yield consumer.connect()
-    raise gen.Return((consumer, lambda: consumer.consume(topic)))
+    return (consumer, lambda: consumer.consume(topic))
 
 
 @gen.coroutine
@@ -43,7 +43,7 @@ def connect_kiel_0_9(job, topic):
     consumer = SingleConsumer([job["broker"]], max_bytes=30 * 1024 * 1024)
     start = consumer.BEGINNING if job["backlog"] else consumer.END
     yield consumer.connect()
-    raise gen.Return((consumer, lambda: consumer.consume(topic, start)))
+    return (consumer, lambda: consumer.consume(topic, start))
 
 
 @gen.coroutine
@@ -82,7 +82,7 @@ def read(consume, min_records, min_seconds):
         if gen.is_future(values):
             values = yield values
         count += len(values)
-    raise gen.Return((count, cpu_seconds() - cpu_began, time.time() - began))
+    return (count, cpu_seconds() - cpu_began, time.time() - began)
 
 
 @gen.coroutine
@@ -99,7 +99,7 @@ def measure(job):
             passes.append((yield read(consume, 1, job["seconds"])))
         yield consumer.close()
         count, cpu, seconds = map(sum, zip(*passes))
-    raise gen.Return({"cpu_us": 1e6 * cpu / count, "seconds": seconds})
+    return {"cpu_us": 1e6 * cpu / count, "seconds": seconds}
 
 
 if __name__ == "__main__":

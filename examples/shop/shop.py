@@ -1,6 +1,5 @@
 """Creates the shop's clients and routes, and starts its background loops."""
 
-import six
 from tornado import gen, web
 
 import kiel
@@ -36,7 +35,7 @@ class Shop(object):
         self.billing = Billing(create_member, producer, rejects)
         self.archive = Archive(create_member, database, rejects)
         self.reader = kiel.SingleConsumer(
-            brokers, key_deserializer=six.text_type, **common
+            brokers, key_deserializer=str, **common
         )
         members = [self.billing.consumer, self.archive.consumer]
         self.clients = members + [self.reader, producer]
@@ -60,4 +59,4 @@ class Shop(object):
             reader, "invoices", invoices.add, records=True, start=reader.BEGINNING
         )
         polling = gen.convert_yielded(self.end_offsets.poll(reader))
-        raise gen.Return([self.billing.start(), self.archive.start(), reading, polling])
+        return [self.billing.start(), self.archive.start(), reading, polling]

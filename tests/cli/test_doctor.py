@@ -156,7 +156,7 @@ def test_a_port_that_does_not_answer_as_it_should(api, answer, hint, virtual_tim
 def test_certificates_that_are_not_right(authority, tmpdir):
     stranger = Authority(str(tmpdir), "stranger")
     for name, settings, arguments, hint in (
-        ("expired", {"expired": True}, ["--ca", authority.path], advice.CERTIFICATE if six.PY3 else "--ca"),
+        ("expired", {"expired": True}, ["--ca", authority.path], advice.CERTIFICATE),
         ("elsewhere", {"hosts": ["kafka.example"]}, ["--ca", authority.path], "openssl s_client -connect localhost:"),
         ("server", {}, ["--ca", stranger.path], "--ca is ca_certs."),
         ("server", {}, ["--tls"], "--ca is ca_certs."),

@@ -5,7 +5,6 @@ import threading
 import time
 
 import pytest
-import six
 from tornado import gen
 from tornado.ioloop import IOLoop
 
@@ -123,7 +122,7 @@ def test_a_setting_that_there_is_not(kind, name, near):
 
 
 @pytest.mark.parametrize("kind", ["Producer", "SingleConsumer", "ManagedConsumer", "GroupedConsumer"] + (
-    ["Admin", "ShareConsumer"] if six.PY3 else []
+    ["Admin", "ShareConsumer"]
 ))
 @pytest.mark.parametrize("name", ["bootstrap_servers", "bootstrap.servers"])
 def test_bootstrap_servers_gets_a_hint(kind, name):

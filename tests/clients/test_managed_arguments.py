@@ -1,6 +1,5 @@
 """ManagedConsumer on scripted brokers: calls and settings that can't be right are refused at once, and say why."""
 import pytest
-import six
 from tornado import gen
 
 from kiel.exc import ConfigurationError, UnsupportedVersionError, UsageError
@@ -11,11 +10,11 @@ from tests.support.scripted import KAFKA_2_0
 from tests.support.waiting import failure, until
 
 # (Python 2 writes half of a surrogate pair, too.)
-UNWRITABLE = u"\ud800" if six.PY3 else b"\xff"
+UNWRITABLE = u"\ud800"
 
 
 # (Python 2 writes half of a surrogate pair, too.)
-UNWRITABLE = u"\ud800" if six.PY3 else b"\xff"
+UNWRITABLE = u"\ud800"
 
 
 @gen.coroutine
@@ -43,7 +42,7 @@ COMMITS = [
     ({"t": {0: 2 ** 63}}, r"the offset for t\[0\]"),
     ({"t": {0: None}}, r"the offset for t\[0\]"),
 ]
-METADATA = [7, UNWRITABLE] + ([b"bytes"] if six.PY3 else [])
+METADATA = [7, UNWRITABLE] + ([b"bytes"])
 
 
 @on_loop()

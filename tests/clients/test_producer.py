@@ -6,7 +6,6 @@ import os
 import time
 
 import pytest
-import six
 from tornado import gen
 
 from kiel import exc
@@ -437,7 +436,7 @@ def test_what_a_broker_says_may_be_in_any_language(logbook):
 @on_loop(timeout=10)
 def test_what_a_serializer_says_may_be_in_any_language(logbook):
     def fail(message):
-        raise ValueError(u"ung\xfcltig".encode("utf-8") if six.PY2 else u"ung\xfcltig")
+        raise ValueError(u"ung\xfcltig")
 
     with one_topic() as cluster:
         producer = yield connected(cluster, serializer=fail)
@@ -528,8 +527,6 @@ def test_a_topic_that_becomes_forbidden_fails_what_waits_for_its_leader(logbook)
                          ids=["longer", "much longer", "longer in bytes", "no text"])  # fmt: skip
 @on_loop(timeout=10)
 def test_a_name_that_no_topic_can_have_spoils_no_other(topic, logbook):
-    if six.PY2 and topic == u"\ud800":
-        pytest.skip("Python 2 writes half a surrogate pair as if it were a character")
     with one_topic() as cluster:
         producer = yield connected(cluster)
         error = yield failure(producer.produce(topic, b"x"))

@@ -4,7 +4,6 @@ import random
 import sys
 
 import pytest
-import six
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -17,7 +16,7 @@ MOST_PIECE_BYTES = 256 * 1024
 
 every_codec = pytest.mark.parametrize("codec", [compression.number(name) for name in codecs.NAMES], ids=codecs.NAMES)
 LIBRARIES = [("snappy", "snappy", "python-snappy"), ("zstd", "zstandard", "zstandard")]
-LIBRARIES.append(("lz4", "lz4.block", "lz4") if six.PY2 else ("lz4", "cramjam", "cramjam"))
+LIBRARIES.append(("lz4", "cramjam", "cramjam"))
 
 
 def plain_or_error(codec, packed):
@@ -176,8 +175,6 @@ def test_a_library_that_is_missing_is_named(name, module, package, monkeypatch):
     codec = compression.number(name)
     monkeypatch.setitem(sys.modules, module, None)
     monkeypatch.setattr(lz4_blocks, "_library", None)
-    if six.PY2 and name == "snappy":
-        package = '--prefer-binary "python-snappy<0.7"'
     for call in (
         lambda: compression.check(codec),
         lambda: compression.compress(codec, b"plain"),

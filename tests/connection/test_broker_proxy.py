@@ -126,7 +126,7 @@ def test_socks5_reply_is_read_exactly():
     addresses = st.one_of(
         st.binary(min_size=4, max_size=4).map(lambda data: b"\x01" + data),
         st.binary(min_size=16, max_size=16).map(lambda data: b"\x04" + data),
-        st.binary(max_size=255).map(lambda data: b"\x03" + six.int2byte(len(data)) + data),
+        st.binary(max_size=255).map(lambda data: b"\x03" + bytes([len(data)]) + data),
     )
 
     @given(addresses, st.binary(), st.integers(min_value=0))

@@ -102,10 +102,7 @@ def test_an_address_can_be_in_a_certificate_too(authority):
 def test_the_broker_is_told_by_which_name_it_is_called(authority):
     names = []
     with secured(authority.issue("server")) as broker:
-        if six.PY2:
-            broker.ssl_context.set_servername_callback(lambda _, name, __: names.append(name))
-        else:
-            broker.ssl_context.sni_callback = lambda _, name, __: names.append(name)
+        broker.ssl_context.sni_callback = lambda _, name, __: names.append(name)
         opened = yield connect(broker, {"ca_certs": authority.path})
         opened.close()
         assert names == ["localhost"]

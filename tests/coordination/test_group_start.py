@@ -4,7 +4,6 @@ import base64
 import zlib
 
 import pytest
-import six
 
 from kiel.coordination.starts import group_start
 from kiel.coordination.starts.group_start import GroupStart
@@ -18,7 +17,7 @@ def test_tag_follows_the_default_metadata():
 
 
 @pytest.mark.parametrize("start", [START, GroupStart(1, 0, True)])
-@pytest.mark.parametrize("metadata", ["committed by " + six.unichr(233), PROCESS_METADATA])
+@pytest.mark.parametrize("metadata", ["committed by " + chr(233), PROCESS_METADATA])
 def test_tag_is_read_back(metadata, start):
     assert group_start.read(metadata) is None
     assert group_start.read(group_start.write(metadata, start)) == start
@@ -26,7 +25,7 @@ def test_tag_is_read_back(metadata, start):
 
 @pytest.mark.parametrize(
     "metadata",
-    [None, "", "kiel1:A", "kiel1:" + six.unichr(233), "x kiel-start=-1,2,0", "x kiel-start=%d,2,0" % 2**63],
+    [None, "", "kiel1:A", "kiel1:" + chr(233), "x kiel-start=-1,2,0", "x kiel-start=%d,2,0" % 2**63],
 )
 def test_invalid_metadata_has_no_start(metadata):
     assert group_start.read(metadata) is None

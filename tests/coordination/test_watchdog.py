@@ -50,7 +50,7 @@ def watchers():
 
 
 def assert_thread_ends(threads):
-    assert len(threads) == (1 if six.PY3 else 0)
+    assert len(threads) == (1)
     for thread in threads:
         thread.join(30)
         assert not thread.is_alive()
@@ -182,7 +182,7 @@ def test_a_process_that_was_stopped_is_not_a_loop_that_was_held():
     finally:
         if process.poll() is None:
             process.kill()
-    cause = "this process was stalled" if six.PY3 else "the event loop was blocked"
+    cause = "this process was stalled"
     assert any(cause in line and "heartbeats of group group are late" in line for line in lines)
 
 

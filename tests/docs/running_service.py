@@ -89,7 +89,7 @@ class RunningService(object):
             for tp in partitions:
                 store.state.groups[name].reset(tp, 0)
         else:
-            store.state.group(name).commit({tp: (0, six.u(""), -1) for tp in partitions})
+            store.state.group(name).commit({tp: (0, "", -1) for tp in partitions})
 
     def _append(self, name, text):
         path = os.path.join(self._server.directory, name)

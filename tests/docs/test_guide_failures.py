@@ -5,8 +5,7 @@ import json
 import sqlite3
 
 import pytest
-import six
-from six.moves.urllib.parse import urlencode
+from urllib.parse import urlencode
 from tornado import concurrent, gen, httpclient, httpserver, testing
 
 import kiel
@@ -16,7 +15,7 @@ from tests.support.relay import Relay
 from tests.support.waiting import until
 
 ORDER = {"id": "1", "item": "tea"}
-CYRILLIC = six.u("\u0447\u0430\u0439").encode("utf-8")
+CYRILLIC = "\u0447\u0430\u0439".encode("utf-8")
 HEALTHY = {"lag": 0, "problems": []}
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
@@ -263,7 +262,7 @@ def test_retry_with_an_id_is_the_same_order_and_bad_requests_store_nothing(clust
         assert json.loads(response.body) == {"id": CYRILLIC.decode("utf-8"), "item": "tea", "total": 10}
     assert (yield service.order(id=CYRILLIC, item="book")).code == 409
     assert (yield service.order(item="x" * 1001)).code == 413
-    for blank in "", " \t", six.u("\u00a0").encode("utf-8"):
+    for blank in "", " \t", "\u00a0".encode("utf-8"):
         assert (yield service.order(item=blank)).code == 400
     for order_id in "..", "a/b", "x" * 101:
         assert (yield service.order(id=order_id, item="tea")).code == 400

@@ -7,11 +7,9 @@ import contextlib
 import itertools
 import re
 import signal
-import sys
 import time
 
 import pytest
-import six
 
 from tests.docs import blocks, service_listings
 from tests.docs.running_service import PARTITIONS, RunningService
@@ -213,19 +211,16 @@ def failures_of(listing):
 
 def cells():
     for listing in LISTINGS:
-        if six.PY3 or listing.runs_on_python2:
-            for failure in failures_of(listing):
-                cell = listing.name, failure.__name__
-                marks = () if cell in SAMPLE else pytest.mark.release
-                yield pytest.param(listing, failure, id="-".join(cell), marks=marks)
+        for failure in failures_of(listing):
+            cell = listing.name, failure.__name__
+            marks = () if cell in SAMPLE else pytest.mark.release
+            yield pytest.param(listing, failure, id="-".join(cell), marks=marks)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)  # The first test of a host installs it.
 @pytest.mark.parametrize("listing, failure", list(cells()))
 def test_listing_survives_failure(kiel_cluster, kiel_zookeeper, logbook, listing, failure):
-    if "uvicorn" in listing.command and sys.version_info < (3, 10):
-        pytest.skip("the tests install Uvicorn from Python 3.10")
     with contextlib.closing(RunningService(listing, kiel_cluster, kiel_zookeeper)) as service:
         try:
             failure(service)

@@ -11,7 +11,6 @@ import socket
 import sys
 
 import pytest
-import six
 from tornado import gen, httpclient, httpserver, locks, testing, web
 
 import kiel
@@ -50,7 +49,7 @@ def files(request):
     return FILES
 
 
-each_style = pytest.mark.parametrize("files", ["yield", "await"] if six.PY3 else ["yield"], indirect=True)
+each_style = pytest.mark.parametrize("files", ["yield", "await"], indirect=True)
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 SCRIPT = os.path.join(flights.EXAMPLES, "flights.py")
 # Whatever is left open then says so on stderr.
-STRICT = ["-W", "always"] if six.PY3 else []
+STRICT = ["-W", "always"]
 
 # Of all flights, as the package's own documentation and others count them.
 BUSIEST = """\

@@ -7,7 +7,6 @@ import sys
 import time
 
 import pytest
-import six
 from tornado import gen
 
 from kiel import Producer
@@ -174,10 +173,9 @@ def check_log(logged):
     texts = [event.values[1] for event in logged]
     late = [text for text in texts if "heartbeats of group g-held are late; after 6.0 s" in text]
     assert late and sum("lost membership of generation" in text for text in texts) == 1
-    if six.PY3:
-        assert sum("the event loop is blocked" in text and "in handle\n" in text for text in late) == 1
-        resumed = [text for text in texts if "the event loop resumed" in text]
-        assert float(re.search(r"blocked for (\S+) s", resumed[0]).group(1)) > SESSION_MS / 2000.0
+    assert sum("the event loop is blocked" in text and "in handle\n" in text for text in late) == 1
+    resumed = [text for text in texts if "the event loop resumed" in text]
+    assert float(re.search(r"blocked for (\S+) s", resumed[0]).group(1)) > SESSION_MS / 2000.0
 
 
 def check_repeats(events, other, stream, committed, held_at):

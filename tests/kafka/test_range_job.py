@@ -7,7 +7,6 @@ import time
 import uuid
 
 import pytest
-import six
 
 import kiel
 from tests.support import needs, process, range_job
@@ -40,7 +39,7 @@ def printed(job):
     return {int(line) for line in job.log().split("\n")[:-1] if line.isdigit()}
 
 
-@pytest.mark.parametrize("style", ["consume"] if six.PY2 else ["consume", "process"])
+@pytest.mark.parametrize("style", ["consume", "process"])
 @pytest.mark.parametrize("kind", ["classic", "consumer", "zookeeper"])
 @on_loop(300)
 def test_killed_job_handles_exactly_its_range(broker, zookeeper, kind, style):

@@ -11,7 +11,6 @@ import time
 from contextlib import closing
 
 import pytest
-import six
 from kazoo.client import KazooClient
 from tornado import gen
 
@@ -425,7 +424,7 @@ def test_transactions(kafka, note):
 
 @on_loop(timeout=100)
 def test_delayed_requests_are_fenced(kafka, logbook):
-    if six.PY2 or kafka.number < (2, 8):
+    if kafka.number < (2, 8):
         pytest.skip("the intercepting proxy needs Python 3 and flexible versions")
     from tests.support import delayed_requests
 

@@ -235,8 +235,6 @@ def advised_options(call):
     introduction, rows = read_table()
     dont_retry = []
     outage_errors = [ConnectionError, TimeoutError]
-    if sys.version_info < (3, 11):
-        outage_errors += classes_in(introduction)
     for library in CLIENTS[call][0]:
         add, note = rows[library]
         outage_errors += classes_in(add)

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import shutil
-import sys
 import tempfile
 
 import pytest
@@ -24,8 +23,6 @@ ARGUMENTS = [
 @contextlib.contextmanager
 def browser(*arguments):
     """Yield a Selenium WebDriver for the installed Chromium, with an empty profile that is deleted afterwards."""
-    if sys.version_info < (3, 10):
-        pytest.skip("selenium needs Python 3.10")
     try:
         from selenium import webdriver
     except ImportError:

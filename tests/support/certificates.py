@@ -5,7 +5,6 @@ import os
 import ssl
 import time
 
-import six
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -110,11 +109,11 @@ def server_context(path, clients=None):
 
 
 def _name(text):
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, six.text_type(text))])
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, str(text))])
 
 
 def _host(text):
-    text = six.text_type(text)
+    text = str(text)
     if text.replace(".", "").isdigit():
         return x509.IPAddress(ipaddress.ip_address(text))
     return x509.DNSName(text)

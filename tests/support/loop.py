@@ -2,7 +2,6 @@
 import functools
 
 import pytest
-import six
 from tornado import gen, ioloop
 
 
@@ -23,23 +22,17 @@ def on_loop(timeout=30):
                 return begun[0]
 
             loop = ioloop.IOLoop(make_current=False)
-            if six.PY2:
-                # On Python 3 the loop that runs is the current one, and Tornado warns of this call.
-                loop.make_current()
-            else:
-                loop.asyncio_loop.set_exception_handler(functools.partial(_stop_on_outcome, outcomes))
+            loop.asyncio_loop.set_exception_handler(functools.partial(_stop_on_outcome, outcomes))
             try:
                 loop.run_sync(gen.coroutine(begin), timeout=timeout)
             except ioloop.TimeoutError:
                 if not outcomes:
                     loop.run_sync(lambda: _fail(begun[0], "the test isn't over after %g s" % timeout))
             finally:
-                if six.PY2:
-                    ioloop.IOLoop.clear_current()
                 loop.close(all_fds=True)
                 if outcomes:
                     # This replaces the error with which run_sync() reports the stopped loop.
-                    six.raise_from(outcomes[0], None)
+                    raise outcomes[0] from None
 
         # On Python 2.7 functools.wraps leaves this out, and pytest finds a test's arguments by it.
         run.__wrapped__ = test

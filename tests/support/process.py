@@ -4,14 +4,13 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 
 # A process group of its own: Ctrl-C in the terminal ends pytest, and what pytest started is ended by it.
 # (preexec_fn is the only way on 2.7; on 3 it isn't safe beside threads.)
-OWN_GROUP = {"start_new_session": True} if sys.version_info >= (3,) else {"preexec_fn": os.setsid}
+OWN_GROUP = {"start_new_session": True}
 
 # Holds the reading end of a pipe whose only writer is the process that runs the tests. That process writes a line
 # when the server is gone and reaped; the end of the pipe without a line means that the process itself is gone

@@ -34,9 +34,8 @@ def told_by(error):
         if isinstance(each, BaseException) and id(each) not in seen:
             seen.add(id(each))
             told += [text_of(each), repr(each)]
-            if six.PY3:
-                trace = traceback.TracebackException.from_exception(each, capture_locals=True)
-                told += [str(frame.locals) for frame in trace.stack]
+            trace = traceback.TracebackException.from_exception(each, capture_locals=True)
+            told += [str(frame.locals) for frame in trace.stack]
             waiting += [getattr(each, name, None) for name in ("cause", "__cause__", "__context__")]
     return told
 

@@ -3,7 +3,7 @@
 import os
 import re
 
-from six.moves.urllib.parse import urlsplit
+from urllib.parse import urlsplit
 
 from tests.support import maven, needs, process
 from tests.support.kafka import free_ports

@@ -8,8 +8,8 @@ import threading
 import time
 
 import six
-from six.moves import queue
-from six.moves.urllib.parse import parse_qsl
+import queue
+from urllib.parse import parse_qsl
 from tornado import gen, httputil, ioloop, iostream, netutil, tcpserver
 
 from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse

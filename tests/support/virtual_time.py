@@ -18,9 +18,8 @@ import threading
 import time
 from concurrent.futures.thread import ThreadPoolExecutor, _WorkItem
 
-import six
 from _pytest.monkeypatch import MonkeyPatch  # pytest 4.6 does not export it.
-from six.moves._thread import get_ident
+from threading import get_ident
 from tornado import ioloop, iostream
 
 from kiel import clock
@@ -215,20 +214,14 @@ def installed():
     wrap(subprocess.Popen, "__init__", virtual.start_process)
     if hasattr(os, "fork"):
         wrap(os, "fork", virtual.start_process)
-    if six.PY2:
-        wrap(ioloop.PollIOLoop, "initialize", initialize_loop)
-        # Closing a loop fails while another thread wakes it. Tornado sleeps and retries, which takes no real time here.
-        wrap(ioloop.Waker, "wake", exclusively)
-        wrap(ioloop.Waker, "close", exclusively)
-    else:
-        import asyncio
-        import selectors
+    import asyncio
+    import selectors
 
-        patches.setattr(time, "monotonic", functools.partial(virtual.read, time.monotonic()))
-        # Windows' default event loop has no selector, so Tornado would add a thread.
-        for module in (asyncio, asyncio.events) if IS_WINDOWS else ():
-            patches.setattr(module, "new_event_loop", asyncio.SelectorEventLoop)
-        wrap(selectors.DefaultSelector, "select", select)
+    patches.setattr(time, "monotonic", functools.partial(virtual.read, time.monotonic()))
+    # Windows' default event loop has no selector, so Tornado would add a thread.
+    for module in (asyncio, asyncio.events) if IS_WINDOWS else ():
+        patches.setattr(module, "new_event_loop", asyncio.SelectorEventLoop)
+    wrap(selectors.DefaultSelector, "select", select)
     # Backoff has the same jitter on every run.
     random_state = random.getstate()
     random.seed(0)

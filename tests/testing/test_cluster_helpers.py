@@ -1,7 +1,6 @@
 import threading
 
 import pytest
-import six
 from tornado import gen
 
 import kiel
@@ -69,7 +68,7 @@ def test_wait_until_caught_up_timeout_names_the_missing_topic_or_offset():
 @on_loop()
 def test_close_fails_pending_caught_up_and_cancellation_logs_nothing():
     with EmbeddedCluster() as cluster:
-        for iterations in range(5 if six.PY3 else 0):
+        for iterations in range(5):
             cancelled = cluster.caught_up("readers", "events")
             for _ in range(iterations):
                 yield gen.moment

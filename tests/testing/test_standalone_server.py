@@ -57,8 +57,6 @@ def test_serves_without_stdin_until_a_signal(number):
 @pytest.mark.parametrize("redirection", ["</dev/null", "<&-", "</dev/null >&-"])
 def test_exit_for_lack_of_stdin_names_the_flag(redirection):
     command = ["sh", "-c", '"$0" -m kiel.testing ' + redirection, sys.executable]
-    if sys.version_info < (3,) and "&-" in redirection:
-        pytest.skip("Python 2.7 does not detect a closed standard stream")
     output = subprocess.check_output(command, stderr=subprocess.STDOUT, cwd=ROOT)
     assert output.endswith(b"use --no-stdin\n") and b"Traceback" not in output
 

@@ -2,7 +2,6 @@
 
 import ast
 import pathlib
-import sys
 import typing
 
 import pytest
@@ -29,8 +28,7 @@ def test_stub_parser_finds_generic_classes():
 def test_generic_class_can_be_subscripted(kind, parameters):
     alias = kind[parameters]
     assert typing.get_args(typing.Optional[alias]) == (alias, type(None))
-    if sys.version_info >= (3, 9):
-        assert (typing.get_origin(alias), typing.get_args(alias)) == (kind, parameters)
+    assert (typing.get_origin(alias), typing.get_args(alias)) == (kind, parameters)
 
 
 def test_subscripted_class_can_be_called_and_subclassed():

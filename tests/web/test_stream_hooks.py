@@ -4,7 +4,6 @@ import asyncio
 import itertools
 
 import pytest
-import tornado
 from tornado import gen, web, websocket
 
 import kiel
@@ -146,8 +145,6 @@ async def received(site, transport, user="ann"):
 
 @pytest.mark.parametrize("name, refusal", CHECKS)
 def test_access_check_applies_in_every_position_to_both_transports(streaming, name, refusal):
-    if (name, refusal) == ("select_subprotocol", "HTTPError") and tornado.version_info < (6,):
-        pytest.skip("Tornado 5 logs this error only when its Future is garbage collected")
 
     async def scenario(stream):
         for position, calls_super in itertools.product(POSITIONS, [True, False]):

@@ -4,8 +4,6 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-import six
-import tornado
 from tornado import concurrent, gen, ioloop, locks
 
 import kiel
@@ -145,7 +143,4 @@ def test_checkpoint_after_an_executor_job_is_current_or_reported(cluster, logboo
         loop = kiel.consume_until_closed(consumer, "t", store, batch=True)
         yield until(lambda: len(checkpoints) == 2)
         yield [consumer.close(), loop]
-    if method == "submit" and six.PY3 and tornado.version_info < (6, 1):
-        logbook.expect("yield IOLoop.run_in_executor() instead")
-    else:
-        assert checkpoints == [500, 1000]
+    assert checkpoints == [500, 1000]

@@ -4,7 +4,6 @@ import os
 import sys
 
 import pytest
-import six
 
 from kiel.testing import EmbeddedCluster
 from tests.support import process
@@ -149,7 +148,7 @@ members[0].allocator.link._bridge._client._connection._submit = lambda *_: None
 last_hooks.append(lambda: os._exit(0))
 """
 
-ALL_GROUPS = {"zookeeper", "classic", "consumer", "static"} | ({"share"} if six.PY3 else set())
+ALL_GROUPS = {"zookeeper", "classic", "consumer", "static"} | ({"share"})
 
 
 def groups_with_members_after(ending, zookeeper):

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import itertools
-import sys
 
 import pytest
 
@@ -23,7 +22,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
-CANCEL_METHODS = ["cancel", "wait_for", "gather"] + (["timeout", "TaskGroup"] if sys.version_info >= (3, 11) else [])
+CANCEL_METHODS = ["cancel", "wait_for", "gather"] + (["timeout", "TaskGroup"])
 
 
 async def interrupt(method, iterations, call):

@@ -15,7 +15,7 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.dirname(os.path.a
 
 @pytest.mark.skipif("CI" not in os.environ, reason="without a C compiler kiel does without")
 def test_checks_run_with_the_compiled_implementation():
-    is_wanted = six.PY3 and not os.environ.get("KIEL_PURE")
+    is_wanted = not os.environ.get("KIEL_PURE")
     assert records.implementation == ("compiled" if is_wanted else "pure")
     assert (compiled_codec.compiled is not None) == is_wanted
 

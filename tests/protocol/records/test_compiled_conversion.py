@@ -2,7 +2,6 @@
 
 import collections
 
-import six
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -11,7 +10,7 @@ from kiel.protocol.records import conversion, pure
 from tests.support.messages import CHARACTERS
 
 
-class Text(six.text_type):
+class Text(str):
     pass
 
 
@@ -19,7 +18,7 @@ class Data(bytes):
     pass
 
 
-UNUSUAL = [six.u("\ud800"), b"\xff", Text(six.u("\xe9")), Data(b"data"), None, 7, (1, 2)]
+UNUSUAL = ["\ud800", b"\xff", Text("\xe9"), Data(b"data"), None, 7, (1, 2)]
 NAMES = st.text(CHARACTERS, max_size=70) | st.sampled_from(UNUSUAL + [b"name"])
 VALUES = st.binary(max_size=70) | st.text(CHARACTERS, max_size=3) | st.sampled_from(UNUSUAL + [bytearray(b"array")])
 PAIRS = st.lists(st.tuples(NAMES, VALUES), max_size=3)
@@ -60,7 +59,7 @@ def test_compiled_and_pure_python_header_encoding_agree(key, value, headers):
 
 
 def test_converted_headers_are_a_copy():
-    headers = [("text", six.u("\xe9")), ("bytes", b"\xff"), ("null", None)]
+    headers = [("text", "\xe9"), ("bytes", b"\xff"), ("null", None)]
     converted = records.to_headers(headers)
-    assert headers.pop(0) == ("text", six.u("\xe9"))
+    assert headers.pop(0) == ("text", "\xe9")
     assert converted == [("text", b"\xc3\xa9"), ("bytes", b"\xff"), ("null", None)]

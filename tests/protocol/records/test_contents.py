@@ -4,12 +4,11 @@
 import json
 
 import pytest
-import six
 
 from kiel.protocol import primitives, records
 from tests.protocol.records import craft
 
-HEADERS = [("trace", b"abc"), (six.u("gr\xf6\xdfe"), None), ("long", b"x" * 20000)]
+HEADERS = [("trace", b"abc"), ("gr\xf6\xdfe", None), ("long", b"x" * 20000)]
 
 
 def decoded(data, deserializer=bytes):
@@ -30,7 +29,7 @@ def convert(function, values, should_stop=lambda value: False):
 
 def test_header_name_that_is_not_utf8_gets_replacement_characters():
     (record,) = decoded(craft.batch(craft.record(headers=b"\x02\x04a\xff\x02v")))
-    assert record.headers == [(six.u("a\ufffd"), b"v")]
+    assert record.headers == [("a\ufffd", b"v")]
 
 
 @pytest.mark.parametrize("are_headers_decoded", [False, True])
@@ -58,8 +57,8 @@ def test_consecutive_records_keep_their_own_headers():
         [("a", b"2"), ("b", None), ("c", b"3")],
         [],
         [("ab", b"2")],
-        [(six.u("\xe9"), b"2"), ("b", b"")],
-        [(six.u("\xe9"), b"2"), ("b", b"")],
+        [("\xe9", b"2"), ("b", b"")],
+        [("\xe9", b"2"), ("b", b"")],
     ]
     builder = records.BatchBuilder()
     for headers in sent:

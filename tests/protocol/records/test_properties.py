@@ -3,7 +3,6 @@ import struct
 import zlib
 
 import pytest
-import six
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -81,9 +80,9 @@ def outcome(data):
     except ALLOWED as error:
         return error
     for offset, timestamp, key, value, row_headers in found:
-        assert offset >= 0 and isinstance(timestamp, six.integer_types)
+        assert offset >= 0 and isinstance(timestamp, int)
         assert all(content is None or type(content) is bytes for content in (key, value))
-        assert all(type(name) is six.text_type for name, _ in row_headers)
+        assert all(type(name) is str for name, _ in row_headers)
     return found
 
 

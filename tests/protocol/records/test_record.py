@@ -1,11 +1,11 @@
 """Records are the same to whoever uses them, whichever implementation made them."""
+import collections.abc
 import copy
 import gc
 import pickle
 import weakref
 
 import pytest
-import six
 
 from kiel.protocol import records
 from kiel.protocol.records import pure
@@ -47,7 +47,7 @@ def test_it_is_like_a_namedtuple(kind):
 @both
 def test_is_sequence_with_fields_as_pandas_requires(kind):
     record = kind(*FIELDS)
-    assert isinstance(record, six.moves.collections_abc.Sequence) and record._fields[0] == "topic"
+    assert isinstance(record, collections.abc.Sequence) and record._fields[0] == "topic"
     assert (record.index(3), record.count("events")) == (1, 1)
 
 
@@ -81,7 +81,6 @@ def test_headers_stay_the_list_that_they_are():
     assert first.headers == [(u"a", b"b")] and second.headers == []
     second.headers.append((u"c", None))
     assert second.headers == [(u"c", None)] and first.headers is first.headers
-
 
 
 def test_a_record_in_its_own_value_goes_away():

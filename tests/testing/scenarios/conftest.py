@@ -1,5 +1,4 @@
 import pytest
-import six
 
 from kiel.protocol.coordinator import GROUP, TRANSACTION, GroupCoordinatorRequest
 from kiel.testing import EmbeddedCluster
@@ -8,8 +7,7 @@ from tests.testing.scenarios.raw_requests import describe, repeat
 from tests.testing.wire import Wire
 
 BACKENDS = [pytest.param("embedded", marks=pytest.mark.embedded)]
-if six.PY3:
-    BACKENDS.append(pytest.param("kafka", marks=[pytest.mark.kafka, pytest.mark.slow]))
+BACKENDS.append(pytest.param("kafka", marks=[pytest.mark.kafka, pytest.mark.slow]))
 
 
 @pytest.fixture(autouse=True)

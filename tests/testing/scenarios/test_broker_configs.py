@@ -5,7 +5,6 @@ import struct
 import time
 
 import pytest
-import six
 
 from kiel.protocol import create_topics, offset_commit, records
 from kiel.protocol.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
@@ -44,8 +43,7 @@ CONFIGS = {
 }
 
 BACKENDS = [pytest.param("embedded", marks=pytest.mark.embedded)]
-if six.PY3:
-    BACKENDS.append(pytest.param("kafka", marks=[pytest.mark.kafka, pytest.mark.slow]))
+BACKENDS.append(pytest.param("kafka", marks=[pytest.mark.kafka, pytest.mark.slow]))
 
 
 @pytest.fixture(scope="module", params=BACKENDS)
