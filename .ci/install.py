@@ -4,8 +4,6 @@ uv is several times faster than pip, but ignores pip's configuration. This scrip
 It uses pip if there is any other setting, or if uv is unavailable or fails.
 """
 
-from __future__ import annotations
-
 import ast
 import os
 import subprocess

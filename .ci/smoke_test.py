@@ -11,7 +11,8 @@ import io
 import pathlib
 import re
 import signal
-from typing import Any, Generator, List
+from collections.abc import Generator
+from typing import Any
 from unittest import mock
 
 from tornado import gen, httpclient, testing
@@ -62,14 +63,14 @@ def check_readme_program(codec: str) -> None:
 
 
 @gen.coroutine
-def consume_at_least(consumer: Any, topic: str, count: int) -> Generator[Any, Any, List[int]]:
-    values: List[int] = []
+def consume_at_least(consumer: Any, topic: str, count: int) -> Generator[Any, Any, list[int]]:
+    values: list[int] = []
     while len(values) < count:
         values += yield consumer.consume(topic)
     return sorted(values)
 
 
-async def check_consumer_group(brokers: List[str]) -> None:
+async def check_consumer_group(brokers: list[str]) -> None:
     """The second member resumes at the offsets that the first one committed."""
     async with kiel.Producer(brokers) as producer:
         for numbers in NUMBERS[::2], NUMBERS[1::2]:
@@ -79,7 +80,7 @@ async def check_consumer_group(brokers: List[str]) -> None:
                 member.acknowledge()
 
 
-async def check_transactions(brokers: List[str]) -> None:
+async def check_transactions(brokers: list[str]) -> None:
     """An abort hides its output and redelivers its input, so every record is copied exactly once."""
     member = kiel.ManagedConsumer(
         brokers, "copier", ["numbers"], autocommit=False, auto_offset_reset="earliest", isolation_level="read_committed"

@@ -8,7 +8,8 @@ import os
 import subprocess
 import sys
 import tempfile
-from typing import Dict, Iterator, NamedTuple, Optional
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from benchmarks import delayed_link
 from tests.support import certificates, kafka
@@ -19,9 +20,9 @@ REPLICATED_TOPIC = "bench-replicated"
 class BenchmarkBroker(NamedTuple):
     """``ports`` is {link: port}. A broker that was already running has only the "plain" link, and no paths."""
 
-    ports: Dict[str, int]
-    ca_file: Optional[str] = None
-    log_directory: Optional[str] = None
+    ports: dict[str, int]
+    ca_file: str | None = None
+    log_directory: str | None = None
 
 
 @contextlib.contextmanager

@@ -1,7 +1,8 @@
 """The floor for live traffic: a consumer's fetches and commits through kiel's dispatch and IOStream alone."""
 
 import time
-from typing import Any, Callable, Dict, List, cast
+from collections.abc import Callable
+from typing import Any, cast
 
 import orjson
 
@@ -28,14 +29,14 @@ class FloorConsumer(Client):
         if any(each.error_code for topic in response.topics for each in topic.partitions):
             raise RuntimeError("the broker refused a commit: %r" % response)
 
-    async def read(self, group: str, topic: str, offsets: Dict[int, int], handle: Callable[[List[Any]], bool]) -> None:
+    async def read(self, group: str, topic: str, offsets: dict[int, int], handle: Callable[[list[Any]], bool]) -> None:
         """Start at {partition: offset}, and pass each fetch's JSON values to `handle` until it returns False."""
         cluster = cast(Any, self.cluster)
         (broker_id,) = cluster.brokers
         await cluster.topic(topic, 10000)
         topic_id = cluster.topic_ids[topic]
         session_id = epoch = 0
-        uncommitted: Dict[int, int] = {}
+        uncommitted: dict[int, int] = {}
         commits = []
         commit_at = 0.0
         while True:
@@ -56,7 +57,7 @@ class FloorConsumer(Client):
             await commit
 
 
-def _fetch_request(topic_id: bytes, offsets: Dict[int, int], session_id: int, epoch: int) -> FetchRequest:
+def _fetch_request(topic_id: bytes, offsets: dict[int, int], session_id: int, epoch: int) -> FetchRequest:
     partitions = [
         FetchPartition(partition=partition, fetch_offset=offset, partition_max_bytes=MAX_BYTES)
         for partition, offset in offsets.items()
@@ -72,14 +73,14 @@ def _fetch_request(topic_id: bytes, offsets: Dict[int, int], session_id: int, ep
     return request
 
 
-def _commit_request(group: str, topic: str, offsets: Dict[int, int]) -> OffsetCommitRequest:
+def _commit_request(group: str, topic: str, offsets: dict[int, int]) -> OffsetCommitRequest:
     partitions = [PartitionRequest(partition, offset) for partition, offset in offsets.items()]
     return OffsetCommitRequest(group_id=group, topics=[TopicRequest(topic, partitions)])
 
 
-def _decode(response: Any, next_offsets: Dict[int, int]) -> List[Any]:
+def _decode(response: Any, next_offsets: dict[int, int]) -> list[Any]:
     """Return a Fetch response's values, and add its partitions that have records to `next_offsets`."""
-    values: List[Any] = []
+    values: list[Any] = []
     for topic in response.responses:
         for partition in topic.partitions:
             if partition.error_code:

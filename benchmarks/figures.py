@@ -5,7 +5,8 @@ The machine's speed drifts between rounds, so only runs of the same round decide
 
 import itertools
 import statistics
-from typing import Any, Dict, List, Optional, Sequence
+from collections.abc import Sequence
+from typing import Any
 
 # A published figure has a footnote unless it comes from this many runs of at least this length.
 RUNS = 5
@@ -15,7 +16,7 @@ RUN_SECONDS = 2
 MAX_TIE_SPREAD = 5
 
 # {scenario: {client: [{metric: value} for each round]}}
-Results = Dict[str, Dict[str, List[Dict[str, Any]]]]
+Results = dict[str, dict[str, list[dict[str, Any]]]]
 
 
 def rounded(value: float) -> float:
@@ -80,7 +81,7 @@ class RatioOfMedians(Ratio):
         self.median = ours.median / theirs.median
 
 
-def of_scenario(results: Results, scenario: str, client: str, metric: str) -> Optional[Figure]:
+def of_scenario(results: Results, scenario: str, client: str, metric: str) -> Figure | None:
     """Return None if the metric was not measured."""
     samples = [run[metric] for run in results.get(scenario, {}).get(client, ()) if metric in run]
     return Figure(samples) if samples else None

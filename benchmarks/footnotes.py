@@ -1,7 +1,5 @@
 """Footnotes for published figures."""
 
-from typing import Dict, List
-
 
 class Footnotes:
     """The notes of one table or paragraph. Only ``marker()`` creates a marker, so each one has its note.
@@ -11,7 +9,7 @@ class Footnotes:
 
     def __init__(self, caption: str = "") -> None:
         self.caption = caption
-        self._markers: Dict[str, str] = {}
+        self._markers: dict[str, str] = {}
 
     def marker(self, note: str) -> str:
         """Return the text to append to a figure or label."""
@@ -19,5 +17,5 @@ class Footnotes:
             return ""
         return " " + self._markers.setdefault(note, "[%d]" % (len(self._markers) + 1))
 
-    def notes(self) -> List[str]:
+    def notes(self) -> list[str]:
         return ["%s %s" % (marker, note) for note, marker in self._markers.items()]

@@ -11,8 +11,9 @@ import select
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Deque, Iterator
+from typing import Any
 
 import kiel
 from benchmarks import orders
@@ -33,7 +34,7 @@ def running(brokers: str, topic: str, rate: int) -> Iterator[None]:
 async def produce(brokers: str, topic: str, rate: int) -> None:
     """Produce until standard input is closed."""
     records = itertools.cycle(orders.orders(orders.CUSTOMERS))
-    in_flight: Deque[Any] = collections.deque()
+    in_flight: collections.deque[Any] = collections.deque()
     async with kiel.Producer(brokers) as producer:
         due = time.monotonic()
         while not select.select([sys.stdin], [], [], 0)[0]:

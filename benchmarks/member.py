@@ -12,7 +12,8 @@ import selectors
 import sys
 import threading
 import time
-from typing import Any, Collection, Dict
+from collections.abc import Collection
+from typing import Any
 
 from tornado import ioloop
 
@@ -45,7 +46,7 @@ def on_rebalance(consumer: object, old: Collection[TP], new: Collection[TP]) -> 
     emit(took=sorted(set(new) - set(old)), gave=sorted(set(old) - set(new)))
 
 
-async def run(settings: Dict[str, Any], selector: LagSelector) -> None:
+async def run(settings: dict[str, Any], selector: LagSelector) -> None:
     consumer = kiel.GroupedConsumer(
         settings["brokers"],
         "members",

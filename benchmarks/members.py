@@ -18,7 +18,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from typing import Any, Callable, Dict, List, Tuple
+from collections.abc import Callable
+from typing import Any
 
 from kazoo.client import KazooClient
 
@@ -35,7 +36,7 @@ ROW = "{:<20}{:>10}{:>10}{:>12}"
 class Member:
     """A member process, which runs until ``stop()`` is called."""
 
-    def __init__(self, path: str, settings: Dict[str, Any]) -> None:
+    def __init__(self, path: str, settings: dict[str, Any]) -> None:
         self.max_lag = None
         command = [sys.executable, "-m", "benchmarks.member", json.dumps(settings)]
         with open(path, "wb") as log:
@@ -48,7 +49,7 @@ class Member:
         self._process.stdin.write(command.encode() + b"\n")
         self._process.stdin.flush()
 
-    def events(self) -> List[Dict[str, Any]]:
+    def events(self) -> list[dict[str, Any]]:
         """Return the events that the member has printed since the last call."""
         lines = (self._partial_line + self._log.read()).split("\n")
         self._partial_line = lines.pop()
@@ -64,9 +65,9 @@ class Member:
 class Group:
     """``members`` lists the running members, and ``owners`` is {partition: the Member that consumes it}."""
 
-    def __init__(self, directory: str, settings: Dict[str, Any]) -> None:
-        self.members: List[Member] = []
-        self.owners: Dict[Tuple[str, int], Member] = {}
+    def __init__(self, directory: str, settings: dict[str, Any]) -> None:
+        self.members: list[Member] = []
+        self.owners: dict[tuple[str, int], Member] = {}
         self._directory = directory
         self._settings = settings
         self._count = 0

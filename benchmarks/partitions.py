@@ -15,7 +15,8 @@ import platform
 import subprocess
 import sys
 import time
-from typing import Any, Callable, Dict, List
+from collections.abc import Callable
+from typing import Any
 
 import tornado
 from tornado import gen, ioloop
@@ -28,7 +29,7 @@ RECORDS = 1000
 TICK_SECONDS = 0.001
 
 
-class Ticker(object):
+class Ticker:
     """Records the longest gap between two ticks: ``cpu_gap`` in thread CPU time, ``wall_gap`` in wall-clock time."""
 
     def __init__(self) -> None:
@@ -51,7 +52,7 @@ class Ticker(object):
 
 
 @gen.coroutine
-def fill(brokers: List[str], topics: Dict[str, int]) -> Any:
+def fill(brokers: list[str], topics: dict[str, int]) -> Any:
     """Produce RECORDS records, spread evenly across the partitions. `topics` is {topic: partition count}."""
     tps = [(topic, partition) for topic in topics for partition in range(topics[topic])]
     producer = kiel.Producer(brokers, serializer=bytes)
@@ -74,7 +75,7 @@ def timed(work: Callable[[], Any]) -> Any:
 
 
 @gen.coroutine
-def run(brokers: List[str], topics: Dict[str, int]) -> Any:
+def run(brokers: list[str], topics: dict[str, int]) -> Any:
     """Return the results of `timed` for a consumer's start-up and for reading the records."""
     yield fill(brokers, topics)
     consumer = kiel.ManagedConsumer(

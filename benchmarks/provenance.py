@@ -4,12 +4,12 @@ import os
 import platform
 import subprocess
 import sys
-from typing import Any, Dict
+from typing import Any
 
 # The contents of a results file; see report.load().
-Saved = Dict[str, Any]
+Saved = dict[str, Any]
 # The date, versions and hardware of a run; see report.machine().
-Machine = Dict[str, Any]
+Machine = dict[str, Any]
 
 CPU_INFO = "/proc/cpuinfo"
 

@@ -6,8 +6,9 @@ import json
 import os
 import subprocess
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Iterator, NamedTuple
+from typing import NamedTuple
 
 from benchmarks.instructions import builds
 from benchmarks.provenance import Machine

@@ -5,7 +5,6 @@ import pathlib
 import platform
 import sys
 import sysconfig
-from typing import List
 
 WARNING = (
     "Warning: this Python was not configured with --enable-optimizations, which inflates the CPU time of Python code."
@@ -21,7 +20,7 @@ def is_optimized() -> bool:
     return _is_configured("--enable-optimizations")
 
 
-def _conda_channels() -> List[str]:
+def _conda_channels() -> list[str]:
     packages = pathlib.Path(sys.base_prefix).glob("conda-meta/python-[0-9]*.json")
     # A package's URL ends with CHANNEL/PLATFORM/FILE.
     return [json.loads(package.read_bytes())["url"].split("/")[-3] for package in packages]

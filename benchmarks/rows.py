@@ -1,7 +1,7 @@
 """Selects the published figures from saved results: one row per scenario and metric, with a figure per client."""
 
 import dataclasses
-from typing import Dict, List, Optional, Sequence, Tuple
+from collections.abc import Sequence
 
 from benchmarks import figures, scenarios
 from benchmarks.provenance import Saved
@@ -28,24 +28,24 @@ HEADINGS = {
 NOT_PEERS = ("kiel", "kiel (pure)", "aiokafka (min bytes)", "floor", "leader election")
 
 # (scenario, metric, unit for the label or None)
-Selection = Tuple[str, str, Optional[str]]
+Selection = tuple[str, str, str | None]
 
 
 @dataclasses.dataclass
 class Row:
     source: str  # the name of the scenario or suite
     label: str
-    by_heading: Dict[str, figures.Figure]
-    notes: List[str]
+    by_heading: dict[str, figures.Figure]
+    notes: list[str]
     is_throughput: bool
     is_spread_expected: bool = False
 
     @property
-    def peers(self) -> List[str]:
+    def peers(self) -> list[str]:
         return [heading for heading in self.by_heading if heading not in NOT_PEERS]
 
     @property
-    def ratio(self) -> Optional[figures.Ratio]:
+    def ratio(self) -> figures.Ratio | None:
         """Return kiel's ratio to the peer with the best median, or None without a peer."""
         peers = [self.by_heading[heading] for heading in self.peers]
         if not peers:
@@ -58,13 +58,13 @@ class Row:
         return self.ratio is not None and self.ratio.is_inconclusive and not self.is_spread_expected
 
     @property
-    def all_notes(self) -> List[str]:
+    def all_notes(self) -> list[str]:
         if any(figure.runs < figures.RUNS for figure in self.by_heading.values()):
             return [*self.notes, FEW_RUNS]
         return self.notes
 
 
-def of_scenario(saved: Saved, selection: Selection, headings: Dict[str, str]) -> Optional[Row]:
+def of_scenario(saved: Saved, selection: Selection, headings: dict[str, str]) -> Row | None:
     """Return the row of the clients in {client: heading}, or None if kiel has no result."""
     scenario, metric, unit = selection
     by_heading = {}
@@ -78,12 +78,12 @@ def of_scenario(saved: Saved, selection: Selection, headings: Dict[str, str]) ->
     return Row(scenario, label, by_heading, _run_notes(saved, scenario), is_throughput=metric == "rate")
 
 
-def of_scenarios(saved: Saved, selections: Sequence[Selection]) -> List[Row]:
+def of_scenarios(saved: Saved, selections: Sequence[Selection]) -> list[Row]:
     found = [of_scenario(saved, each, HEADINGS) for each in selections]
     return [row for row in found if row is not None and not row.is_noise]
 
 
-def _run_notes(saved: Saved, scenario: str) -> List[str]:
+def _run_notes(saved: Saved, scenario: str) -> list[str]:
     notes = []
     timed = [run for runs in saved["results"][scenario].values() for run in runs if "rate" in run]
     if any(run.get("seconds", 0) < figures.RUN_SECONDS for run in timed):
@@ -94,9 +94,9 @@ def _run_notes(saved: Saved, scenario: str) -> List[str]:
     return notes
 
 
-def of_suite(saved: Saved, name: str) -> List[Row]:
+def of_suite(saved: Saved, name: str) -> list[Row]:
     """Merge a suite's comparisons that have the same label. They share kiel's runs."""
-    rows: Dict[str, Row] = {}
+    rows: dict[str, Row] = {}
     suite = saved["suites"].get(name) or {"rows": []}
     for result in suite["rows"]:
         if not result.get("is_published"):

@@ -3,14 +3,12 @@
 It prints its port, serves /events and /websocket, reports at /state, and exits when its standard input closes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
 import sys
 import time
-from typing import Any, Dict, List
+from typing import Any
 
 from tornado import httpserver, netutil, web, websocket
 
@@ -21,8 +19,8 @@ KIEL = "kiel"
 BASELINE = "baseline"
 
 # {handler: whether it receives records}
-event_pages: Dict[web.RequestHandler, bool] = {}
-websocket_pages: Dict[websocket.WebSocketHandler, bool] = {}
+event_pages: dict[web.RequestHandler, bool] = {}
+websocket_pages: dict[websocket.WebSocketHandler, bool] = {}
 
 
 class Filtered(TopicStreamHandler):
@@ -75,7 +73,7 @@ class State(web.RequestHandler):
 async def main(kind: str, broker: str, topic: str) -> None:
     stream = None
     tasks = []
-    routes: List[Any] = [("/state", State)]
+    routes: list[Any] = [("/state", State)]
     if kind == KIEL:
         stream = TopicStream(broker, topic)
         await stream.connect()

@@ -1,7 +1,5 @@
 """Formats the summary that opens the performance page: where kiel is faster, where it ties and where it is slower."""
 
-from typing import Dict, List, Optional, Tuple
-
 from benchmarks import figures
 from benchmarks.footnotes import Footnotes
 from benchmarks.rows import Row
@@ -41,7 +39,7 @@ WORKLOADS = {
 }
 
 
-def _outcome(row: Row, peer: str) -> Optional[str]:
+def _outcome(row: Row, peer: str) -> str | None:
     """Return None if the comparison is noise."""
     ratio = figures.Ratio(row.by_heading["kiel"], row.by_heading[peer])
     if ratio.is_inconclusive:
@@ -52,11 +50,11 @@ def _outcome(row: Row, peer: str) -> Optional[str]:
     return FASTER if is_higher == row.is_throughput else SLOWER
 
 
-def _medians(row: Row, clients: List[str]) -> str:
+def _medians(row: Row, clients: list[str]) -> str:
     return "; ".join("%s %s" % (client, figures.two_digits(row.by_heading[client].median)) for client in clients)
 
 
-def rst(published: Dict[Tuple[str, str], Row]) -> str:
+def rst(published: dict[tuple[str, str], Row]) -> str:
     """Return a list for each outcome. `published` has the rows of the page's tables, by source and label."""
     workloads = [(label, published[key]) for key, label in WORKLOADS.items() if key in published]
     footnotes = Footnotes()

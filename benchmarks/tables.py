@@ -1,7 +1,7 @@
 """Formats the tables of the performance page, and the README's excerpt of them."""
 
 import statistics
-from typing import Dict, Iterator, List, Sequence, Tuple
+from collections.abc import Iterator, Sequence
 
 from benchmarks import figures, provenance, rows, scenarios, suites, summary
 from benchmarks.footnotes import Footnotes
@@ -11,9 +11,9 @@ from benchmarks.rows import Row, Selection
 CPU, P50, P99 = ("cpu_us", "CPU µs/record"), ("latency_ms", "p50 ms"), ("latency_p99_ms", "p99 ms")
 
 
-def _live_rows(live: Sequence[scenarios.Scenario]) -> List[Selection]:
+def _live_rows(live: Sequence[scenarios.Scenario]) -> list[Selection]:
     """Each scenario's latency follows its CPU time. Below 500 records/s, a run has too few records for a p99."""
-    selections: List[Selection] = []
+    selections: list[Selection] = []
     for each in live:
         metrics = [CPU, P50, P99] if each.job["live_rate"] >= 500 else [CPU, P50]
         selections += [(each.name, metric, unit) for metric, unit in metrics]
@@ -21,7 +21,7 @@ def _live_rows(live: Sequence[scenarios.Scenario]) -> List[Selection]:
 
 
 # {name of the marker in measured.inc: rows}
-TABLES: Dict[str, List[Selection]] = {
+TABLES: dict[str, list[Selection]] = {
     "consume-loop": [
         (each.name, metric, unit)
         for metric, unit in (("rate", "records/s"), ("cpu_us", "CPU µs/record"))
@@ -89,7 +89,7 @@ def aligned(cells: Sequence[Sequence[str]]) -> Iterator[str]:
         yield "  ".join([label.ljust(widths[0]), *padded]).rstrip()
 
 
-def _rst_table(saved: Saved, table: List[Row], headings: List[str], cells: List[List[str]]) -> str:
+def _rst_table(saved: Saved, table: list[Row], headings: list[str], cells: list[list[str]]) -> str:
     """The caption names the run that measured most rows. A note that applies to every row has no marker."""
     if not table:
         return "There is no result."
@@ -118,7 +118,7 @@ def _column_order(heading: str) -> int:
     return order.index(heading) if heading in order else len(order)
 
 
-def _comparison_table(saved: Saved, table: List[Row]) -> str:
+def _comparison_table(saved: Saved, table: list[Row]) -> str:
     measured = dict.fromkeys(heading for row in table for heading in row.by_heading)
     others = sorted((heading for heading in measured if heading != "kiel"), key=_column_order)
     if not others:
@@ -131,13 +131,13 @@ def _comparison_table(saved: Saved, table: List[Row]) -> str:
     return _rst_table(saved, table, ["kiel", *others, "ratio"], cells)
 
 
-def _comparisons(saved: Saved) -> Dict[str, List[Row]]:
+def _comparisons(saved: Saved) -> dict[str, list[Row]]:
     tables = {name: rows.of_scenarios(saved, selections) for name, selections in TABLES.items()}
     tables.update((name, rows.of_suite(saved, name)) for name in suites.PUBLISHED)
     return tables
 
 
-def _published_rows(saved: Saved) -> Dict[Tuple[str, str], Row]:
+def _published_rows(saved: Saved) -> dict[tuple[str, str], Row]:
     return {(row.source, row.label): row for table in _comparisons(saved).values() for row in table}
 
 
@@ -150,7 +150,7 @@ def rst(saved: Saved) -> Iterator[str]:
         yield ".. begin %s\n\n%s\n\n.. end %s\n" % (name, part, name)
 
 
-def _headline_cell(row: Row, formats: Dict[str, str]) -> str:
+def _headline_cell(row: Row, formats: dict[str, str]) -> str:
     cells = []
     for heading, template in formats.items():
         if heading in row.by_heading:
@@ -159,13 +159,13 @@ def _headline_cell(row: Row, formats: Dict[str, str]) -> str:
     return ", or ".join(cells)
 
 
-def _markdown(grid: List[List[str]]) -> str:
+def _markdown(grid: list[list[str]]) -> str:
     heading, *body = grid
     rule = ["---"] + ["---:"] * (len(heading) - 1)
     return "\n".join("| %s |" % " | ".join(cells) for cells in [heading, rule, *body])
 
 
-def _live_pairs(saved: Saved) -> Iterator[Tuple[int, Row, Row]]:
+def _live_pairs(saved: Saved) -> Iterator[tuple[int, Row, Row]]:
     """Yield each measured rate on three brokers, with its rows of CPU time and median latency."""
     for each in scenarios.CLUSTER:
         found = rows.of_scenarios(saved, [(each.name, *CPU), (each.name, *P50)])

@@ -13,7 +13,7 @@ import asyncio
 import contextlib
 import logging
 import sys
-from typing import Any, Dict, Set, Union
+from typing import Any
 
 from tornado import web, websocket
 
@@ -43,16 +43,16 @@ class Rooms:
         self.admin = kiel.Admin(brokers, connect_in_background=True)
         self.producer = kiel.Producer(brokers, connect_in_background=True)
         self.consumer = kiel.SingleConsumer(brokers, connect_in_background=True)
-        self.sockets: Dict[str, Set["ChatSocket"]] = {}
+        self.sockets: dict[str, set[ChatSocket]] = {}
 
-    async def join(self, topic: str, socket: "ChatSocket") -> None:
+    async def join(self, topic: str, socket: ChatSocket) -> None:
         """Return once the socket will receive every new message."""
         self.sockets.setdefault(topic, set()).add(socket)
         await self.admin.create_topics(topic, partitions=1, exist_ok=True)
         await self._subscribe()
         await self.consumer.wait_until_ready()
 
-    async def leave(self, topic: str, socket: "ChatSocket") -> None:
+    async def leave(self, topic: str, socket: ChatSocket) -> None:
         self.sockets[topic].discard(socket)
         if not self.sockets[topic]:
             del self.sockets[topic]
@@ -93,7 +93,7 @@ class ChatSocket(websocket.WebSocketHandler):
         except kiel.KielError as error:
             self.fail(error)
 
-    async def on_message(self, message: Union[str, bytes]) -> None:
+    async def on_message(self, message: str | bytes) -> None:
         try:
             await self.rooms.producer.produce(self.topic, message)
         except kiel.KielError as error:

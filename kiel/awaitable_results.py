@@ -2,45 +2,38 @@
 
 import concurrent.futures
 import types
+from typing import Any
 
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel.exc import ConfigurationError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
 
 # Calling a generator function runs none of its body.
 _GENERATORS = tuple(getattr(types, name) for name in ("GeneratorType", "AsyncGeneratorType") if hasattr(types, name))
 _CO_ITERABLE_COROUTINE = 0x100  # set by types.coroutine
 
 
-def is_awaitable(result):
-    # type: (object) -> bool
+def is_awaitable(result: object) -> bool:
     """Whether `result` is a coroutine, a Future (asyncio, Tornado or concurrent.futures) or another awaitable."""
     if isinstance(result, types.GeneratorType):
         return bool(result.gi_code.co_flags & _CO_ITERABLE_COROUTINE)
     return hasattr(type(result), "__await__") or gen.is_future(result)
 
 
-def as_future(result):
-    # type: (Any) -> Future[Any]
+def as_future(result: Any) -> Future[Any]:
     """Return an awaitable `result` as a Future of the current event loop."""
     future = gen.convert_yielded(result)
     return _on_event_loop(future) if isinstance(future, concurrent.futures.Future) else future
 
 
 @gen.coroutine
-def _on_event_loop(future):
-    # type: (concurrent.futures.Future[Any]) -> Any
+def _on_event_loop(future: concurrent.futures.Future[Any]) -> Any:
     """An executor's Future cannot be awaited, and runs its callbacks on the executor's thread."""
     return (yield future)
 
 
-def refuse_awaitable(name, result):
-    # type: (str, Any) -> Any
+def refuse_awaitable(name: str, result: Any) -> Any:
     """Return the `result` of the synchronous callback `name`, or raise ConfigurationError if it is awaitable."""
     if is_awaitable(result):
         if type(result) is getattr(types, "CoroutineType", None):
@@ -52,8 +45,7 @@ def refuse_awaitable(name, result):
     return result
 
 
-def refuse_generator(name, result):
-    # type: (str, Any) -> Any
+def refuse_generator(name: str, result: Any) -> Any:
     """Return the `result` of the callback `name`, or raise ConfigurationError if it is a generator."""
     if isinstance(result, _GENERATORS) and not is_awaitable(result):
         raise ConfigurationError(

@@ -1,57 +1,52 @@
 """A client's background tasks and sleeps, which end when the client closes."""
 
 import random
+from collections.abc import Callable, Iterable
+from typing import Any, Protocol, TypeVar
+
+lazy from tornado.concurrent import Future
 
 from kiel import backoff, escaping, futures
 from kiel.exc import ClosedError
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Iterable, Protocol, Set, TypeVar  # noqa: F401
+T = TypeVar("T")
 
-    from tornado.concurrent import Future  # noqa: F401
 
-    T = TypeVar("T")
-
-    class _Client(Protocol):
-        closing = False  # type: bool
-        retry_backoff_ms = 0  # type: float
-        retry_backoff_max_ms = 0  # type: float
+class _Client(Protocol):
+    closing: bool = False
+    retry_backoff_ms: float = 0
+    retry_backoff_max_ms: float = 0
 
 
 log = escaping.logger(__name__)
 
 
-class BackgroundTasks(object):
+class BackgroundTasks:
     """Tracks the background tasks of `client`."""
 
-    def __init__(self, client):
-        # type: (_Client) -> None
+    def __init__(self, client: _Client) -> None:
         self._client = client
-        self._running = set()  # type: Set[Future[Any]]
-        self._cancellable = set()  # type: Set[Future[Any]]
+        self._running: set[Future[Any]] = set()
+        self._cancellable: set[Future[Any]] = set()
         self._closed = futures.Bell()
         self.has_closed = False
 
-    def spawn(self, task):
-        # type: (Future[Any]) -> None
+    def spawn(self, task: Future[Any]) -> None:
         """Track a Future that nothing awaits. close() waits for it, and its error is logged."""
         self._running.add(task)
         task.add_done_callback(self._ended)
 
-    def when_ended(self, future, callback):
-        # type: (Future[T], Callable[[Future[T]], None]) -> None
+    def when_ended(self, future: Future[T], callback: Callable[[Future[T]], None]) -> None:
         """Call `callback` with `future` when it completes. close() waits for this."""
 
-        def ended(future):
-            # type: (Future[T]) -> None
+        def ended(future: Future[T]) -> None:
             self._running.discard(future)
             callback(future)
 
         self._running.add(future)
         future.add_done_callback(ended)
 
-    def cancel_on_close(self, tasks):
-        # type: (Iterable[Future[Any]]) -> None
+    def cancel_on_close(self, tasks: Iterable[Future[Any]]) -> None:
         """Track asyncio Tasks that close() cancels and then waits for."""
         for task in tasks:
             self._cancellable.add(task)
@@ -59,49 +54,41 @@ class BackgroundTasks(object):
             if self.has_closed:
                 task.cancel()
 
-    def _ended(self, task):
-        # type: (Future[Any]) -> None
+    def _ended(self, task: Future[Any]) -> None:
         self._running.discard(task)
         error = None if task.cancelled() else task.exception()
         if error is not None and not self.is_caused_by_close(error):
             self.log_error(error)
 
-    def is_caused_by_close(self, error):
-        # type: (BaseException) -> bool
+    def is_caused_by_close(self, error: BaseException) -> bool:
         """Whether `error` only means that the client closed between two requests of a task."""
         return isinstance(error, ClosedError) and self._client.closing
 
-    def log_error(self, error):
-        # type: (BaseException) -> None
+    def log_error(self, error: BaseException) -> None:
         """Log an unexpected error."""
         name = type(self._client).__name__
         log.error("%s: a background task failed: %r", name, error, exc_info=futures.exc_info(error))
 
-    def sleep_unless_closing(self, seconds):
-        # type: (float) -> Future[Any]
+    def sleep_unless_closing(self, seconds: float) -> Future[Any]:
         """Return a Future that resolves after `seconds`, or immediately if the client is closing."""
         return self._closed.wait(0 if self._client.closing else seconds)
 
-    def sleep_unless_closed(self, seconds):
-        # type: (float) -> Future[Any]
+    def sleep_unless_closed(self, seconds: float) -> Future[Any]:
         """Return a Future that resolves after `seconds`, or when close() has finished its other work."""
         return self._closed.wait(0 if self.has_closed else seconds)
 
-    def backoff(self, attempt):
-        # type: (int) -> float
+    def backoff(self, attempt: int) -> float:
         """Return the retry backoff in seconds after failure number `attempt`, counted from 0."""
         client = self._client
         return backoff.delay(attempt, client.retry_backoff_ms, client.retry_backoff_max_ms, random.random()) / 1000.0
 
-    def stop_sleeping(self):
-        # type: () -> None
+    def stop_sleeping(self) -> None:
         """Wake all sleeping tasks and cancel the cancellable ones, because the client has closed."""
         self.has_closed = True
         for task in self._cancellable:
             task.cancel()
         self._closed.ring()
 
-    def ended(self):
-        # type: () -> Future[None]
+    def ended(self) -> Future[None]:
         """Return a Future that resolves when all running tasks have finished."""
         return futures.ended(list(self._running))

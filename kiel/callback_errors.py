@@ -4,24 +4,23 @@ StopIteration and ``gen.Return`` end a Tornado coroutine normally, StopAsyncIter
 CancelledError passes every ``except Exception``.
 """
 
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
 from tornado import gen
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Tuple, Type  # noqa: F401
-
-CANCELLED = ()  # type: Tuple[Type[BaseException], ...]
-_STOPS = (StopIteration,)  # type: Tuple[Type[BaseException], ...]
-import asyncio
+CANCELLED: tuple[type[BaseException], ...] = ()
+_STOPS: tuple[type[BaseException], ...] = (StopIteration,)
 
 CANCELLED = (asyncio.CancelledError,)
 _STOPS += (StopAsyncIteration,)
 
 # What a synchronous callback may raise. It cannot be cancelled, so a CancelledError is its own failure.
-ANY = (Exception,) + CANCELLED  # type: Tuple[Type[BaseException], ...]
+ANY: tuple[type[BaseException], ...] = (Exception,) + CANCELLED
 
 
-def as_failure(name, error):
-    # type: (str, BaseException) -> Exception
+def as_failure(name: str, error: BaseException) -> Exception:
     """Return the `error` of the callback `name`, or a RuntimeError with that cause if it is a control signal."""
     if isinstance(error, Exception) and not isinstance(error, _STOPS + (gen.Return,)):
         return error
@@ -30,8 +29,7 @@ def as_failure(name, error):
     return failure
 
 
-def call(name, callback, *arguments):
-    # type: (str, Callable[..., Any], *Any) -> Any
+def call(name: str, callback: Callable[..., Any], *arguments: Any) -> Any:
     """Return the result of `callback`. It may use ``gen.Return``; any other control signal raises RuntimeError."""
     try:
         return callback(*arguments)

@@ -1,30 +1,27 @@
 """Distinguishes the code of a rebalance callback or a loop's handler from other code that runs while it awaits."""
 
+import asyncio
+import contextvars
 import sys
-import threading
+from collections.abc import Callable, Iterator
+from types import FrameType
+from typing import Any
 
 from tornado import gen
 
-if False:  # Python 2.7 has no typing module.
-    from types import FrameType  # noqa: F401
-    from typing import Any, Callable, Iterator, List, Optional  # noqa: F401
+_current: contextvars.ContextVar[object] = contextvars.ContextVar("kiel.callback_scope", default=None)
 
-import asyncio
-import contextvars
 
-_current = contextvars.ContextVar("kiel.callback_scope", default=None)  # type: contextvars.ContextVar[object]
-
-def current():
-    # type: () -> object
+def current() -> object:
     """Return the caller's innermost CallbackScope, or None."""
     return _current.get()
 
-def is_in_task():
-    # type: () -> bool
+
+def is_in_task() -> bool:
     return asyncio.current_task() is not None
 
-def run_outside(function, *arguments):
-    # type: (Callable[..., Any], *Any) -> Any
+
+def run_outside(function: Callable[..., Any], *arguments: Any) -> Any:
     """Call `function` as code that no handler or callback has started. It keeps the application's variables."""
     context = contextvars.Context()
     for variable, value in contextvars.copy_context().items():
@@ -32,35 +29,31 @@ def run_outside(function, *arguments):
             context.run(variable.set, value)
     return context.run(function, *arguments)
 
-class CallbackScope(object):
+
+class CallbackScope:
     """Covers one call of a callback, and the coroutines that it starts."""
 
     @property
-    def is_caller(self):
-        # type: () -> bool
+    def is_caller(self) -> bool:
         return current() is self
 
-    def run(self, function, *arguments):
-        # type: (Callable[..., Any], *Any) -> Any
+    def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
         token = _current.set(self)
         try:
             return function(*arguments)
         finally:
             _current.reset(token)
 
-    def run_in_task(self, function, *arguments):
-        # type: (Callable[..., Any], *Any) -> Any
+    def run_in_task(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Like ``run``, but also cover the rest of the calling task, which awaits the result."""
         _current.set(self)
         return function(*arguments)
 
-    def close(self):
-        # type: () -> None
+    def close(self) -> None:
         """A context variable needs no cleanup."""
 
 
-def is_plain_callback():
-    # type: () -> bool
+def is_plain_callback() -> bool:
     """Whether the caller runs neither in a task nor in a resumed ``gen.coroutine``, so that no handler awaits it.
 
     Its context proves nothing: a signal handler's callback inherits that of the code that the signal interrupted.
@@ -71,8 +64,7 @@ def is_plain_callback():
     return not any(each.f_globals is vars(gen) and each.f_code.co_name == "run" for each in frames)
 
 
-def _frames(frame):
-    # type: (Optional[FrameType]) -> Iterator[FrameType]
+def _frames(frame: FrameType | None) -> Iterator[FrameType]:
     while frame is not None:
         yield frame
         frame = frame.f_back

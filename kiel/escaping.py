@@ -8,20 +8,17 @@ from kiel.exc import text_of
 # Characters that can start a line, move the cursor, or change colours or the text direction. Narrow builds of
 # Python 2.7 store valid characters as surrogates.
 _CONTROL_CHARACTERS = re.compile(
-    "[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff%s]"
-    % (r"\ud800-\udfff")
+    "[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff%s]" % (r"\ud800-\udfff")
 )
 
 
-def plain(text):
-    # type: (str) -> str
+def plain(text: str) -> str:
     """Return `text` with control characters escaped, as in \\x1b."""
     return _CONTROL_CHARACTERS.sub(lambda found: found.group().encode("unicode_escape").decode("ascii"), text)
 
 
 class _Escaper(logging.Filter):
-    def filter(self, record):
-        # type: (logging.LogRecord) -> bool
+    def filter(self, record: logging.LogRecord) -> bool:
         try:
             message = text_of(record.getMessage())
         except Exception:  # __str__ may raise anything. The handler fails in the same way, and reports it
@@ -35,8 +32,7 @@ class _Escaper(logging.Filter):
 _ESCAPER = _Escaper()
 
 
-def logger(name):
-    # type: (str) -> logging.Logger
+def logger(name: str) -> logging.Logger:
     """Return a module's logger, whose messages are escaped. A parent logger's filter would not apply to it."""
     found = logging.getLogger(name)
     found.addFilter(_ESCAPER)

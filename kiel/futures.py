@@ -4,6 +4,7 @@ import datetime
 import functools
 import itertools
 import types
+from typing import TYPE_CHECKING
 
 from tornado import gen, ioloop
 from tornado.concurrent import Future
@@ -11,10 +12,8 @@ from tornado.concurrent import Future
 from kiel import clock, constants
 from kiel.exc import UsageError
 
-if False:  # for type checkers alone: Python 2.7 has no such module
-    from typing import Any, Callable, Deque, Generator, Iterable, List, Optional, TypeVar  # noqa: F401
-
-    from typing_extensions import ParamSpec
+if TYPE_CHECKING:
+    from typing import Any, Callable, Deque, Generator, Iterable, List, Optional, ParamSpec, TypeVar  # noqa: F401
 
     Arguments = ParamSpec("Arguments")
     Asked = TypeVar("Asked")

@@ -2,11 +2,10 @@
 
 import collections
 import logging
+from collections.abc import Hashable, Iterable
+from typing import Any
 
 from kiel import clock
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Hashable, Iterable, List, Optional, Set, Tuple  # noqa: F401
 
 # The usual `per_seconds` of a condition that can recur with every record or request
 INTERVAL_SECONDS = 10.0
@@ -18,27 +17,24 @@ WARN_AFTER_SECONDS = 5.0
 MAX_KEYS = 1000
 
 
-class LogOnce(object):
+class LogOnce:
     """Writes each message to `logger` once per key, or once `per_seconds` with a count of the suppressed ones.
 
     Pass ``key=`` to log once per topic, broker or the like. The default key is the message's format string.
     """
 
-    def __init__(self, logger, per_seconds=None):
-        # type: (logging.Logger, Optional[float]) -> None
+    def __init__(self, logger: logging.Logger, per_seconds: float | None = None) -> None:
         self._logger = logger
         self._seconds = per_seconds
         # {key: [when it may be logged again or None, suppressed occurrences]}
-        self._keys = collections.OrderedDict()  # type: collections.OrderedDict[Hashable, List[Any]]
+        self._keys: collections.OrderedDict[Hashable, list[Any]] = collections.OrderedDict()
 
-    def __contains__(self, key):
-        # type: (Hashable) -> bool
+    def __contains__(self, key: Hashable) -> bool:
         """Whether `key` is suppressed now."""
         state = self._keys.get(key)
         return state is not None and (state[0] is None or clock.now() < state[0])
 
-    def admit(self, key, count=1):
-        # type: (Hashable, int) -> Optional[int]
+    def admit(self, key: Hashable, count: int = 1) -> int | None:
         """Note `count` occurrences. Return None to suppress them, or else the number suppressed since the last log."""
         if key in self:
             self._keys[key][1] += count
@@ -49,8 +45,7 @@ class LogOnce(object):
             self._keys.popitem(last=False)
         return int(suppressed)
 
-    def log(self, level, message, *args, **options):
-        # type: (int, str, *Any, **Any) -> bool
+    def log(self, level: int, message: str, *args: Any, **options: Any) -> bool:
         """Like ``Logger.log``, unless the key is suppressed. Returns whether it logged."""
         suppressed = self.admit(options.pop("key", message))
         if suppressed is not None:
@@ -58,40 +53,34 @@ class LogOnce(object):
             self._logger.log(level, message + suffix, *args, **options)
         return suppressed is not None
 
-    def warning(self, message, *args, **options):
-        # type: (str, *Any, **Any) -> bool
+    def warning(self, message: str, *args: Any, **options: Any) -> bool:
         return self.log(logging.WARNING, message, *args, **options)
 
-    def exception(self, message, *args, **options):
-        # type: (str, *Any, **Any) -> None
+    def exception(self, message: str, *args: Any, **options: Any) -> None:
         """Log an error with the traceback of the exception that is being handled."""
         self.log(logging.ERROR, message, *args, exc_info=True, **options)
 
-    def take_suppressed(self):
-        # type: () -> List[Tuple[Any, int]]
+    def take_suppressed(self) -> list[tuple[Any, int]]:
         """Return (key, count) for the occurrences that no message has reported, and reset those counts."""
         found = [(key, state[1]) for key, state in self._keys.items() if state[1]]
         for key, _ in found:
             self._keys[key][1] = 0
         return found
 
-    def discard(self, key):
-        # type: (Hashable) -> None
+    def discard(self, key: Hashable) -> None:
         """Log `key` again the next time, because its condition has ended."""
         self._keys.pop(key, None)
 
-    def retain(self, keys):
-        # type: (Iterable[Hashable]) -> None
+    def retain(self, keys: Iterable[Hashable]) -> None:
         """Discard all other keys."""
         for key in set(self._keys).difference(keys):
             self.discard(key)
 
 
-_reported_mistakes = set()  # type: Set[str]
+_reported_mistakes: set[str] = set()
 
 
-def warn_of_mistake(logger, message, *args):
-    # type: (logging.Logger, str, *Any) -> None
+def warn_of_mistake(logger: logging.Logger, message: str, *args: Any) -> None:
     """Warn about an argument that is probably not what was meant. It may be, so each `message` is logged once."""
     if message not in _reported_mistakes:
         _reported_mistakes.add(message)

@@ -1,31 +1,29 @@
 """Identifies this process and the event loop running in this thread. Every client call checks both, so it is fast."""
 
+import asyncio
 import functools
 import os
 import re
 import threading
-
+from collections.abc import Callable
 from threading import get_ident
+from typing import Any, TypeVar
+
 from tornado import ioloop
 from tornado.concurrent import Future
 
 from kiel import futures
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, TypeVar  # noqa: F401
-
-    T = TypeVar("T")
+T = TypeVar("T")
 
 _process_ids = [os.getpid(), os.getppid()]
 
 
-def _note_fork():
-    # type: () -> None
+def _note_fork() -> None:
     _process_ids[:] = os.getpid(), _process_ids[0]
 
 
-def original_parent_id():
-    # type: () -> int
+def original_parent_id() -> int:
     """Return the id of the process that forked this one, even if it has exited since."""
     if _process_ids[0] == os.getpid():
         return _process_ids[1]
@@ -35,14 +33,12 @@ def original_parent_id():
     return _process_ids[0] if parent_id == 1 else parent_id
 
 
-def name_in_this_process(name, creator_pid):
-    # type: (str, int) -> str
+def name_in_this_process(name: str, creator_pid: int) -> str:
     """Return a member name CLIENT_ID@HOST:PID-xxxxxxxx with this process's id in place of `creator_pid`."""
     return re.sub(r":%d(?=-[0-9a-f]{8}$)" % creator_pid, ":%d" % os.getpid(), name)
 
 
-def _cached_process_id():
-    # type: () -> int
+def _cached_process_id() -> int:
     return _process_ids[0]
 
 
@@ -52,10 +48,8 @@ if hasattr(os, "register_at_fork"):
 else:
     process_id = os.getpid
 
-import asyncio
 
-def running():
-    # type: () -> object
+def running() -> object:
     """Return the running asyncio loop, or None."""
     try:
         return asyncio.get_running_loop()
@@ -63,14 +57,12 @@ def running():
         return None
 
 
-def ensure_current():
-    # type: () -> None
+def ensure_current() -> None:
     """Give this thread an event loop if it has none. Since Python 3.14, creating a Future no longer does that."""
     ioloop.IOLoop.current()
 
 
-def call_soon(loop, callback):
-    # type: (Any, Callable[[], None]) -> None
+def call_soon(loop: Any, callback: Callable[[], None]) -> None:
     """Like ``loop.add_callback(callback)``, but it saves an awaited produce() 1% of its instructions."""
     here = running()
     if here is not None and here is getattr(loop, "asyncio_loop", None):
@@ -79,8 +71,7 @@ def call_soon(loop, callback):
         loop.add_callback(callback)
 
 
-def call_on(loop, callback):
-    # type: (Any, Callable[[], None]) -> None
+def call_on(loop: Any, callback: Callable[[], None]) -> None:
     """Call `callback` now if the caller runs on the IOLoop `loop`, and otherwise schedule it there.
 
     A coroutine that starts in another thread fails or never finishes.
@@ -91,72 +82,63 @@ def call_on(loop, callback):
         loop.add_callback(callback)
 
 
-class _UnknownThread(object):
+class _UnknownThread:
     _thread_id = None
 
 
-class LoopAffinity(object):
+class LoopAffinity:
     """Records the event loop and thread that created it. ``loop`` is the IOLoop.
 
     ``new_future()`` and ``is_mine()`` avoid looking up the running loop, which is a system call before Python 3.12.
     On Python 3.11, they save 0.3 and 0.6 microseconds per record.
     """
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         self.loop = ioloop.IOLoop.current()
         # The loop may not be running yet.
-        self._running = getattr(self.loop, "asyncio_loop", self.loop)  # type: Any
+        self._running: Any = getattr(self.loop, "asyncio_loop", self.loop)
         # asyncio's own loops name the thread that runs them.
-        self._threaded = self._running if hasattr(self._running, "_thread_id") else _UnknownThread  # type: Any
+        self._threaded: Any = self._running if hasattr(self._running, "_thread_id") else _UnknownThread
         self._thread = threading.current_thread()
         self._process = process_id()
-        new_future = functools.partial(Future, loop=self._running)  # type: Any
-        self.new_future = new_future  # type: Callable[[], Future[Any]]
+        new_future: Any = functools.partial(Future, loop=self._running)
+        self.new_future: Callable[[], Future[Any]] = new_future
 
-    def is_here(self):
-        # type: () -> bool
+    def is_here(self) -> bool:
         """Whether the caller runs on the owning loop, or in its thread while no loop is running."""
         now = running()
         return now is self._running or (now is None and threading.current_thread() is self._thread)
 
-    def is_mine(self):
-        # type: () -> bool
+    def is_mine(self) -> bool:
         """Whether `is_here`, in the process that created this object."""
         if self._threaded._thread_id == get_ident():  # noqa: SLF001
             # On Python 3, the cached process id is current.
             return self._process == _process_ids[0]
         return not self.is_inherited() and self.is_here()
 
-    def is_inherited(self):
-        # type: () -> bool
+    def is_inherited(self) -> bool:
         """Whether this object was created before a fork, by a parent process."""
         return self._process != process_id()
 
-    def is_running_here(self):
-        # type: () -> bool
+    def is_running_here(self) -> bool:
         """Whether the caller runs on the owning loop."""
         return running() is self._running
 
-    def ask(self, call):
-        # type: (Callable[[], Future[T]]) -> Future[T]
+    def ask(self, call: Callable[[], Future[T]]) -> Future[T]:
         """Run `call` on the owning loop, and return a Future of its outcome on the caller's loop."""
-        asked = Future()  # type: Future[T]
-        here = ioloop.IOLoop.current()  # type: ioloop.IOLoop
+        asked: Future[T] = Future()
+        here: ioloop.IOLoop = ioloop.IOLoop.current()
 
-        def begin():
-            # type: () -> None
+        def begin() -> None:
             called = call()
             called.add_done_callback(lambda ended: here.add_callback(futures.pass_on, ended, asked))
 
         self.loop.add_callback(begin)
         return asked
 
-    def is_running(self):
-        # type: () -> bool
+    def is_running(self) -> bool:
         """Whether the owning loop is still running, possibly in another thread."""
         return self._running.is_running()
 
-    def is_running_in_another_thread(self):
-        # type: () -> bool
+    def is_running_in_another_thread(self) -> bool:
         return self.is_running() and not self.is_running_here()

@@ -1,25 +1,21 @@
 """Signal handlers that run on an event loop: an asyncio loop, or on Python 2.7 an IOLoop."""
 
 import signal
-
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable  # noqa: F401
+from collections.abc import Callable
+from typing import Any
 
 # {number: name}. Windows delivers no SIGTERM from another process; its service managers send Ctrl-C or Ctrl-Break.
 STOP_SIGNALS = {getattr(signal, name): name for name in ("SIGINT", "SIGTERM", "SIGBREAK") if hasattr(signal, name)}
 
 
-def install_restarting(number, handler):
-    # type: (int, Callable[..., None]) -> None
+def install_restarting(number: int, handler: Callable[..., None]) -> None:
     """Install a handler that does not make a blocking call, such as a database query, fail with EINTR."""
     signal.signal(number, handler)
     if hasattr(signal, "siginterrupt"):  # not on Windows
         signal.siginterrupt(number, False)
 
 
-def add_handler(loop, number, callback):
-    # type: (Any, signal.Signals, Callable[[signal.Signals], None]) -> None
+def add_handler(loop: Any, number: signal.Signals, callback: Callable[[signal.Signals], None]) -> None:
     """Call ``callback(number)`` on the event loop when the signal arrives."""
     try:
         loop.add_signal_handler(number, callback, number)
@@ -27,8 +23,7 @@ def add_handler(loop, number, callback):
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(callback, number))
 
 
-def remove_handler(loop, number):
-    # type: (Any, signal.Signals) -> None
+def remove_handler(loop: Any, number: signal.Signals) -> None:
     """Restore Python's default reaction to the signal."""
     default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
     try:

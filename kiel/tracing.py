@@ -5,15 +5,14 @@ version in SCHEMA.
 """
 
 import sys
+from collections.abc import Iterable
+from typing import Any
 
 from kiel import __version__, escaping, exc, libraries
 from kiel.exc import error_name
 from kiel.log_once import LogOnce
 
-if False:  # type checking only: Python 2.7 has no typing module
-    from typing import Any, Dict, Iterable, List, Optional, Tuple  # noqa: F401
-
-    Headers = Iterable[Tuple[str, Optional[bytes]]]
+type Headers = Iterable[tuple[str, bytes | None]]
 
 __all__ = ("extract",)
 
@@ -32,19 +31,18 @@ API = "opentelemetry.trace"
 # Each cache is one tuple, so that threads replace it atomically.
 # In an unsampled trace, the two header caches save produce() 29% of its instructions, and the sampler check 46%.
 # The application's TracerProvider, kiel's Tracer or None if it records nothing, and its _dropping_sampler()
-_tracer = None, None, None  # type: Tuple[Any, Any, Any]
+_tracer: tuple[Any, Any, Any] = (None, None, None)
 # The most recently injected Context, the propagator, and the resulting headers
-_injected = None, None, []  # type: Tuple[Any, Any, List[Tuple[str, bytes]]]
+_injected: tuple[Any, Any, list[tuple[str, bytes]]] = (None, None, [])
 # The most recently extracted headers, the propagator, and the resulting Context
-_extracted = None, None, None  # type: Tuple[Any, Any, Any]
+_extracted: tuple[Any, Any, Any] = (None, None, None)
 _log_once = LogOnce(log)
 # The API module, once it is known to be fully imported
-_api = None  # type: Any
-_package = None  # type: Any
+_api: Any = None
+_package: Any = None
 
 
-def extract(record):
-    # type: (Any) -> Any
+def extract(record: Any) -> Any:
     """Return the OpenTelemetry Context propagated in the headers of a :class:`~kiel.Record`.
 
     A span started in it continues the producer's trace. The Context is empty if the headers have no valid trace
@@ -55,8 +53,7 @@ def extract(record):
     return context_in(record.headers or ())
 
 
-def api():
-    # type: () -> Any
+def api() -> Any:
     """The module opentelemetry.trace if the application has imported it, else None."""
     global _api
     module = sys.modules.get(API)
@@ -69,8 +66,7 @@ def api():
     return module
 
 
-def package():
-    # type: () -> Any
+def package() -> Any:
     """Return the opentelemetry package with the modules that kiel uses. This and the functions below require it.
 
     Importing them for each record would cost produce() 39% more instructions in an unsampled trace.
@@ -86,8 +82,7 @@ def package():
     return _package
 
 
-def context_in(headers):
-    # type: (Headers) -> Any
+def context_in(headers: Headers) -> Any:
     """Return the Context in the headers. Consecutive records with equal headers share it."""
     global _extracted
     otel = package()
@@ -96,7 +91,7 @@ def context_in(headers):
     last_headers, last_propagator, context = _extracted
     if headers == last_headers and propagator is last_propagator:
         return context
-    carrier = {}  # type: Dict[str, str]
+    carrier: dict[str, str] = {}
     for name, value in headers:
         text = _text(value)
         if text is not None:
@@ -111,8 +106,7 @@ def context_in(headers):
     return context
 
 
-def headers_of(context):
-    # type: (Any) -> List[Tuple[str, bytes]]
+def headers_of(context: Any) -> list[tuple[str, bytes]]:
     """Return the headers that propagate a Context. Consecutive records in the same one share the list."""
     global _injected
     propagate = package().propagate
@@ -120,15 +114,14 @@ def headers_of(context):
     last_context, last_propagator, headers = _injected
     # A Context is immutable.
     if context is not last_context or propagator is not last_propagator:
-        carrier = {}  # type: Dict[str, str]
+        carrier: dict[str, str] = {}
         propagate.inject(carrier, context)
         headers = [(name, text.encode("utf-8")) for name, text in carrier.items()]
         _injected = context, propagator, headers
     return headers
 
 
-def _text(value):
-    # type: (Optional[bytes]) -> Optional[str]
+def _text(value: bytes | None) -> str | None:
     """Decode UTF-8, or return None if that fails."""
     try:
         return None if value is None else value.decode("utf-8")
@@ -136,16 +129,14 @@ def _text(value):
         return None
 
 
-def is_suppressed():
-    # type: () -> bool
+def is_suppressed() -> bool:
     """Whether instrumentation is suppressed, by the application or during span export."""
     context = package().context
     # OpenTelemetry's instrumentations import this private name too, and use the same fallback.
     return bool(context.get_value(getattr(context, "_SUPPRESS_INSTRUMENTATION_KEY", "suppress_instrumentation")))
 
 
-def tracer_for(context):
-    # type: (Any) -> Any
+def tracer_for(context: Any) -> Any:
     """Return kiel's Tracer, or None if a span started in this Context cannot be recorded.
 
     Without a span, the caller propagates the Context unchanged.
@@ -168,10 +159,9 @@ def tracer_for(context):
     return tracer
 
 
-def _dropping_sampler(tracer):
-    # type: (Any) -> Any
+def _dropping_sampler(tracer: Any) -> Any:
     """Return the Tracer's sampler if it is known to drop every child of an unsampled span, else None."""
-    sdk = sys.modules.get("opentelemetry.sdk.trace")  # type: Any
+    sdk: Any = sys.modules.get("opentelemetry.sdk.trace")
     if type(tracer) is not getattr(sdk, "Tracer", None):
         return None
     sampler = tracer.sampler
@@ -182,8 +172,7 @@ def _dropping_sampler(tracer):
     return sampler if all(each is sdk.sampling.ALWAYS_OFF for each in delegates) else None
 
 
-def operation(name, client_id):
-    # type: (str, Optional[str]) -> Dict[str, Any]
+def operation(name: str, client_id: str | None) -> dict[str, Any]:
     """The attributes of every span of an operation."""
     attributes = {"messaging.system": "kafka", "messaging.operation.name": name, "messaging.operation.type": name}
     if client_id is not None:
@@ -191,8 +180,7 @@ def operation(name, client_id):
     return attributes
 
 
-def add_content(attributes, key, value):
-    # type: (Dict[str, Any], Optional[bytes], Any) -> None
+def add_content(attributes: dict[str, Any], key: bytes | None, value: Any) -> None:
     """Add the attributes for a printable key and for a tombstone."""
     text = _text(key) if key is not None and len(key) <= MOST_KEY_BYTES else None
     if text is not None and text.isprintable():
@@ -201,15 +189,13 @@ def add_content(attributes, key, value):
         attributes["messaging.kafka.message.tombstone"] = True
 
 
-def fail(span, error, text):
-    # type: (Any, BaseException, str) -> None
+def fail(span: Any, error: BaseException, text: str) -> None:
     """Set a span's error type and status."""
     span.set_attribute("error.type", error_name(error))
     span.set_status(package().trace.StatusCode.ERROR, text)
 
 
-def log_failure(error):
-    # type: (Exception) -> None
+def log_failure(error: Exception) -> None:
     """Log the first OpenTelemetry failure that prevents a span."""
     text = "OpenTelemetry failed, so some records have no span (further errors are not logged): %s: %s"
     _log_once.warning(text, type(error).__name__, exc.text_of(error))

@@ -4,7 +4,6 @@ import gc
 import logging
 import os
 import socket
-import ssl
 import sys
 import time
 

@@ -28,7 +28,7 @@ class UnpicklableError(Exception):
     """Like many application exceptions, this one cannot be reconstructed from its ``args``."""
 
     def __init__(self, one, other):
-        super(UnpicklableError, self).__init__("%s, %s" % (one, other))
+        super().__init__("%s, %s" % (one, other))
 
 
 def make_error(name):

@@ -8,16 +8,14 @@ import six
 from kiel.stored_errors import reset_traceback
 
 
-def original_failure():
-    # type: () -> Exception
+def original_failure() -> Exception:
     try:
         raise ValueError("refused")
     except ValueError as error:
         return error
 
 
-def raise_again(error):
-    # type: (Exception) -> list
+def raise_again(error: Exception) -> list:
     """Return the function names in the traceback."""
     try:
         raise reset_traceback(error)

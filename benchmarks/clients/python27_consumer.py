@@ -8,18 +8,15 @@ import resource
 import sys
 import time
 import uuid
+from typing import Any
 
 from tornado import gen, ioloop
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict  # noqa: F401
 
 WARM_UP_SECONDS = 0.3
 
 
 @gen.coroutine
-def connect_kiel(job, topic):
-    # type: (Dict[str, Any], str) -> Any
+def connect_kiel(job: dict[str, Any], topic: str) -> Any:
     """Like the other CLIENTS, resolve to (consumer, a function that returns a Future of the next values)."""
     import kiel
 
@@ -35,8 +32,7 @@ def connect_kiel(job, topic):
 
 
 @gen.coroutine
-def connect_kiel_0_9(job, topic):
-    # type: (Dict[str, Any], str) -> Any
+def connect_kiel_0_9(job: dict[str, Any], topic: str) -> Any:
     from kiel.clients import SingleConsumer
 
     # It fails on a response that ends within a message, so it fetches the whole backlog at once.
@@ -47,8 +43,7 @@ def connect_kiel_0_9(job, topic):
 
 
 @gen.coroutine
-def connect_kafka_python(job, topic):
-    # type: (Dict[str, Any], str) -> Any
+def connect_kafka_python(job: dict[str, Any], topic: str) -> Any:
     """This client blocks, so its function returns the values themselves."""
     import kafka
 
@@ -65,15 +60,13 @@ def connect_kafka_python(job, topic):
 CLIENTS = {"kiel": connect_kiel, "kiel 0.9.3": connect_kiel_0_9, "kafka-python": connect_kafka_python}
 
 
-def cpu_seconds():
-    # type: () -> float
+def cpu_seconds() -> float:
     usage = resource.getrusage(resource.RUSAGE_SELF)
     return usage.ru_utime + usage.ru_stime
 
 
 @gen.coroutine
-def read(consume, min_records, min_seconds):
-    # type: (Any, int, float) -> Any
+def read(consume: Any, min_records: int, min_seconds: float) -> Any:
     """Resolve to (records, CPU seconds, seconds)."""
     count = 0
     began, cpu_began = time.time(), cpu_seconds()
@@ -86,8 +79,7 @@ def read(consume, min_records, min_seconds):
 
 
 @gen.coroutine
-def measure(job):
-    # type: (Dict[str, Any]) -> Any
+def measure(job: dict[str, Any]) -> Any:
     passes = []
     seconds = 0
     while seconds < job["seconds"]:

@@ -17,7 +17,6 @@ import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import List, Optional
 
 from benchmarks.instructions import builds
 from benchmarks.instructions.builds import BenchmarkError
@@ -46,7 +45,7 @@ def check_requirements() -> None:
         raise BenchmarkError("This benchmark measures the compiled extensions. Unset KIEL_PURE.")
 
 
-def count(tree: Path, broker_tree: Path, rows: List[str]) -> List[float]:
+def count(tree: Path, broker_tree: Path, rows: list[str]) -> list[float]:
     """Return each row's instructions per record."""
     valgrind = ["valgrind", "--quiet", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={tree}/counts.%p"]
     client = [sys.executable, "-m", "benchmarks.instructions.client", str(broker_tree)]
@@ -59,7 +58,7 @@ def count(tree: Path, broker_tree: Path, rows: List[str]) -> List[float]:
     return [(after - before) / ROWS[row] for row, before, after in zip(rows, totals[::2], totals[1::2])]
 
 
-def compare(base: str, new: Optional[str], rows: List[str], jobs: int) -> None:
+def compare(base: str, new: str | None, rows: list[str], jobs: int) -> None:
     with tempfile.TemporaryDirectory(prefix="kiel-instructions-") as directory, ThreadPoolExecutor(jobs) as pool:
         trees = [Path(directory, "a"), Path(directory, "b")]
         labels = list(map(builds.export, (base, new), trees))

@@ -10,7 +10,7 @@ from benchmarks import orders
 from benchmarks.instructions import lockstep
 
 
-async def serve(appends: "asyncio.Queue[int]") -> None:
+async def serve(appends: asyncio.Queue[int]) -> None:
     # These import kiel, so the virtual clock must already be installed.
     from benchmarks.instructions import workloads
     from kiel import Producer
@@ -43,7 +43,7 @@ def main() -> None:
     lockstep.CLOCK.install()
     random.seed(0)
     loop = lockstep.new_event_loop(pass_turn, skips_time=False)
-    appends: "asyncio.Queue[int]" = asyncio.Queue()
+    appends: asyncio.Queue[int] = asyncio.Queue()
     loop.run_until_complete(serve(appends))
 
 

@@ -10,7 +10,7 @@ import sys
 import sysconfig
 import tempfile
 from pathlib import Path
-from typing import Any, Optional
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 CACHE = Path(os.environ.get("KIEL_CACHE") or ROOT / ".cache").resolve() / "instructions"
@@ -35,7 +35,7 @@ def run(*command: Any, cwd: Path = ROOT, **options: Any) -> bytes:
     return result.stdout
 
 
-def export(commit: Optional[str], tree: Path) -> str:
+def export(commit: str | None, tree: Path) -> str:
     """Copy a commit, or the working tree if `commit` is None, and return a label for it."""
     tree.mkdir()
     if commit is None:

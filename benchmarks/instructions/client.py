@@ -11,7 +11,8 @@ import gc
 import os
 import random
 import sys
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 from benchmarks.instructions import lockstep
 

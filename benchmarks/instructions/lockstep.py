@@ -10,9 +10,9 @@ import selectors
 import subprocess
 import sys
 import time
-from typing import Callable, List, Optional, Tuple
+from collections.abc import Callable
 
-Events = List[Tuple[selectors.SelectorKey, int]]
+Events = list[tuple[selectors.SelectorKey, int]]
 
 ITERATION_SECONDS = 10e-6
 # The client skips at most this much time at once, so that the broker's timers also fire.
@@ -45,7 +45,7 @@ class LockstepSelector(selectors.DefaultSelector):
         self._skips_time = skips_time
         self._poll = super().select
 
-    def select(self, timeout: Optional[float] = None) -> Events:
+    def select(self, timeout: float | None = None) -> Events:
         CLOCK.now += ITERATION_SECONDS
         events = self._poll(0)
         if events or timeout == 0:
@@ -78,7 +78,7 @@ class BrokerProcess:
         assert self._process.stdin and self._process.stdout
         self._write = self._process.stdin.write
         self._read = self._process.stdout.read
-        self._next_record_at: Optional[float] = None
+        self._next_record_at: float | None = None
         self.address = self._process.stdout.readline().decode().strip()
         if not self.address:
             raise RuntimeError("the broker process did not start")

@@ -5,7 +5,8 @@ Each one warms up, calls `mark`, handles the row's records, and calls `mark` aga
 
 import asyncio
 import functools
-from typing import Any, Awaitable, Callable, Dict, Generator, List, Tuple
+from collections.abc import Awaitable, Callable, Generator
+from typing import Any
 
 import orjson
 from tornado import gen
@@ -15,7 +16,7 @@ from benchmarks import orders
 from benchmarks.dispatch_floor import FloorConsumer
 from benchmarks.instructions.lockstep import CLOCK, BrokerProcess
 
-Orders = List[Tuple[bytes, Dict[str, Any]]]
+Orders = list[tuple[bytes, dict[str, Any]]]
 Mark = Callable[[], None]
 
 TOPIC = "orders"
@@ -118,7 +119,7 @@ class LiveFeed:
         self._remaining = count + int(count * WARM_UP_SHARE)
         broker.append_when_idle(LIVE_INTERVAL_SECONDS)
 
-    def handle(self, values: List[Any]) -> bool:
+    def handle(self, values: list[Any]) -> bool:
         """Return whether more records follow."""
         for value in values:
             value["id"]
@@ -130,7 +131,7 @@ class LiveFeed:
 
 
 @gen.coroutine
-def consume_loop(consumer: Any, feed: LiveFeed) -> Generator[Any, Any, None]:
+def consume_loop(consumer: Any, feed: LiveFeed) -> Generator[Any, Any]:
     while True:
         values = yield consumer.consume(TOPIC)
         if not feed.handle(values):

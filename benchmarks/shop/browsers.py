@@ -3,7 +3,8 @@
 import asyncio
 import re
 import time
-from typing import Callable, List, NamedTuple, Tuple
+from collections.abc import Callable
+from typing import NamedTuple
 
 REQUEST = (
     b"%s HTTP/1.1\r\nHost: shop\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: %d\r\n\r\n%s"
@@ -22,7 +23,7 @@ class Browsers:
     def __init__(self, port: int) -> None:
         self.waiting = 0
         self._port = port
-        self._idle: List[Tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
+        self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
 
     async def request(self, line: bytes, body: bytes = b"") -> Response:
         if self._idle:
@@ -46,10 +47,10 @@ class Browsers:
         self.waiting -= 1
         return time.monotonic() - due_at
 
-    async def arrive(self, rate: float, is_over: Callable[[float], bool]) -> Tuple[float, List[float]]:
+    async def arrive(self, rate: float, is_over: Callable[[float], bool]) -> tuple[float, list[float]]:
         """Start orders on schedule until ``is_over(seconds)``. Return those seconds, and each order's latency."""
         began = time.monotonic()
-        orders: List["asyncio.Future[float]"] = []
+        orders: list[asyncio.Future[float]] = []
         seconds = 0.0
         while not is_over(seconds):
             await asyncio.sleep(len(orders) / rate - seconds)

@@ -5,7 +5,8 @@ import functools
 import json
 import sys
 import types
-from typing import Any, AsyncIterator, List
+from collections.abc import AsyncIterator
+from typing import Any
 
 import aiokafka
 import control
@@ -47,7 +48,7 @@ class Member:
         if not self._pauses:
             self.client.resume(*self.client.assignment())
 
-    async def batches(self) -> AsyncIterator[List[Any]]:
+    async def batches(self) -> AsyncIterator[list[Any]]:
         while True:
             fetched = await self.client.getmany(timeout_ms=1000, max_records=self._limit)
             orders = [record.value for records in fetched.values() for record in records]

@@ -8,13 +8,11 @@ from shop import Shop
 from tornado import ioloop
 
 
-def main(port, broker, zookeeper):
-    # type: (str, str, str) -> None
+def main(port: str, broker: str, zookeeper: str) -> None:
     shop = Shop(broker, zookeeper, "orders.db")
     consumer = shop.billing.consumer
 
-    def pause_billing(seconds):
-        # type: (float) -> None
+    def pause_billing(seconds: float) -> None:
         consumer.pause("orders")
         ioloop.IOLoop.current().call_later(seconds, consumer.resume, "orders")
 

@@ -13,7 +13,7 @@ others take minutes, and run only when ``--only`` names them.
 """
 
 import pkgutil
-from typing import Any, Dict, List
+from typing import Any
 
 NAMES = [module.name for module in pkgutil.iter_modules(__path__) if not module.name.startswith("_")]
 PUBLISHED = [
@@ -27,12 +27,12 @@ PUBLISHED = [
 ]
 
 # {metric: value}, including "seconds"
-Run = Dict[str, float]
+Run = dict[str, float]
 
 
 def published_row(
-    label: str, unit: str, metric: str, ours: List[Run], theirs: List[Run], baseline_name: str
-) -> Dict[str, Any]:
+    label: str, unit: str, metric: str, ours: list[Run], theirs: list[Run], baseline_name: str
+) -> dict[str, Any]:
     """Return the row that compares a metric of kiel's runs with the baseline's."""
     return {
         "label": label,

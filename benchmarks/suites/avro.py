@@ -3,7 +3,8 @@
 import asyncio
 import json
 import uuid
-from typing import Any, Awaitable, Callable, Dict, List
+from collections.abc import Awaitable, Callable
+from typing import Any
 
 import pydantic
 from confluent_kafka.schema_registry import SchemaRegistryClient
@@ -38,7 +39,7 @@ SCHEMA = json.dumps(
     )
 )
 
-Row = Dict[str, Any]
+Row = dict[str, Any]
 
 
 class Item(pydantic.BaseModel):
@@ -53,14 +54,14 @@ class Order(pydantic.BaseModel):
     placed_at: int
     currency: str
     express: bool
-    items: List[Item]
+    items: list[Item]
     address: str
 
 
 class AvroBenchmark:
     """Produces bursts of `values` to a topic, and then consumes them in batches of the same size."""
 
-    def __init__(self, brokers: str, topic: str, values: List[Any], smoke: bool) -> None:
+    def __init__(self, brokers: str, topic: str, values: list[Any], smoke: bool) -> None:
         self._brokers = brokers
         self._topic = topic
         self._values = values
@@ -81,7 +82,7 @@ class AvroBenchmark:
 
     async def compare(self, label: str, work: Callable[[Any, Meter], Awaitable[None]], *codecs: Any) -> Row:
         """Run `work` with kiel's codec and the baseline's in turn."""
-        sides: List[List[Run]] = [[], []]
+        sides: list[list[Run]] = [[], []]
         for _ in range(self._runs):
             for runs, codec in zip(sides, codecs):
                 meter = Meter(self._produced, self._seconds)
@@ -92,7 +93,7 @@ class AvroBenchmark:
         return dict(row, at_most=row["baseline"])
 
 
-async def _measure(brokers: str, url: str, with_models: bool, smoke: bool) -> List[Row]:
+async def _measure(brokers: str, url: str, with_models: bool, smoke: bool) -> list[Row]:
     size = 20 if smoke else 1000
     name = "pydantic models" if with_models else "dicts"
     values = [Order(**value) if with_models else value for _, value in orders(size)]
@@ -112,8 +113,8 @@ async def _measure(brokers: str, url: str, with_models: bool, smoke: bool) -> Li
     ]
 
 
-def measure(port: int, smoke: bool) -> List[Row]:
-    rows: List[Row] = []
+def measure(port: int, smoke: bool) -> list[Row]:
+    rows: list[Row] = []
     with EmbeddedRegistry() as registry:
         for with_models in False, True:
             rows += asyncio.run(_measure(f"127.0.0.1:{port}", registry.url, with_models, smoke))

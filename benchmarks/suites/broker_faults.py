@@ -7,7 +7,8 @@ import statistics
 import struct
 import time
 import uuid
-from typing import Any, AsyncIterator, Awaitable, Callable, Dict, List
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any
 
 import aiokafka
 import confluent_kafka
@@ -36,11 +37,11 @@ ERRORS = kiel.KielError, aiokafka.errors.KafkaError, confluent_kafka.KafkaExcept
 # Produces a record to the `partition` argument, and waits for its acknowledgement.
 Send = Callable[..., Awaitable[Any]]
 # {client: its run}
-Round = Dict[str, Run]
+Round = dict[str, Run]
 
 
 @contextlib.asynccontextmanager
-async def confluent_sender(brokers: List[str], topic: str, flushes: bool = False) -> AsyncIterator[Send]:
+async def confluent_sender(brokers: list[str], topic: str, flushes: bool = False) -> AsyncIterator[Send]:
     producer = confluent_kafka.Producer({"bootstrap.servers": ",".join(brokers), "enable.idempotence": True})
 
     async def poll() -> None:
@@ -71,13 +72,13 @@ async def confluent_sender(brokers: List[str], topic: str, flushes: bool = False
 
 
 @contextlib.asynccontextmanager
-async def connected_senders(brokers: List[str], topic: str) -> AsyncIterator[Dict[str, Send]]:
+async def connected_senders(brokers: list[str], topic: str) -> AsyncIterator[dict[str, Send]]:
     """Yield {client: Send}, once each client has written to every partition."""
     ours = kiel.Producer(brokers, serializer=bytes, enable_idempotence=True)
     fast = kiel.Producer(brokers, serializer=bytes, enable_idempotence=True, fast_failover=True)
     theirs = aiokafka.AIOKafkaProducer(bootstrap_servers=brokers, enable_idempotence=True)
     async with ours, fast, theirs, confluent_sender(brokers, topic) as confluent_send:
-        senders: Dict[str, Send] = {
+        senders: dict[str, Send] = {
             "kiel": functools.partial(ours.produce, topic, VALUE),
             "fast_failover": functools.partial(fast.produce, topic, VALUE),
             "aiokafka": functools.partial(theirs.send_and_wait, topic, VALUE),
@@ -104,11 +105,11 @@ async def run_client(send: Send, seconds: int) -> Run:
     return {"seconds": seconds, "longest": max(waits), "median": statistics.median(waits), "failed": len(failures)}
 
 
-async def run_clients(senders: Dict[str, Send], seconds: int) -> Round:
+async def run_clients(senders: dict[str, Send], seconds: int) -> Round:
     return dict(zip(senders, await asyncio.gather(*[run_client(send, seconds) for send in senders.values()])))
 
 
-def comparison_rows(fault: str, metric: str, rounds: List[Round]) -> List[Any]:
+def comparison_rows(fault: str, metric: str, rounds: list[Round]) -> list[Any]:
     peers = "aiokafka", "confluent-kafka"
     label = "%s, %s wait" % (fault, metric)
     runs = {client: [each[client] for each in rounds] for client in ("kiel", *peers)}
@@ -147,7 +148,7 @@ async def dead_host(servers: KafkaServers, seconds: int) -> Round:
     return runs
 
 
-def dead_host_rows(rounds: List[Round]) -> List[Any]:
+def dead_host_rows(rounds: list[Round]) -> list[Any]:
     label = "Dead host with fast_failover, longest wait"
     elections = [each["leader election"] for each in rounds]
     row = published_row(label, "s", "longest", [each["fast_failover"] for each in rounds], elections, "leader election")
@@ -189,7 +190,7 @@ async def slow_broker(port: int, topic: str, seconds: int) -> Round:
             return await run_clients(senders, seconds)
 
 
-def measure(port: int, smoke: bool) -> List[Any]:
+def measure(port: int, smoke: bool) -> list[Any]:
     count, seconds = (1, 1) if smoke else (RUNS, TRAFFIC_SECONDS)
     with KafkaServers(brokers=3, config={"min.insync.replicas": 2}) as servers:
         rows = dead_host_rows([asyncio.run(dead_host(servers, seconds)) for _ in range(count)])

@@ -1,7 +1,5 @@
 """Compares a TopicStream with hand-written Tornado handlers: CPU time, and live delay while pages connect."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc
@@ -12,7 +10,8 @@ import socket
 import sys
 import time
 import uuid
-from typing import Any, AsyncIterator, Awaitable, Callable, Dict, List, Tuple
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any
 
 from tornado import httpclient
 
@@ -29,7 +28,7 @@ DESCRIPTION = (
     "those per second. Delay runs from produce() to the page. Each figure is the median of alternating runs."
 )
 
-Rows = List[Dict[str, Any]]
+Rows = list[dict[str, Any]]
 
 # {label: (path, extra request headers)}
 BASELINE = "minimal handler"
@@ -49,12 +48,12 @@ class Page(asyncio.Protocol):
     """Timestamps the data as it arrives. Parsing waits until the end of a run, to leave the CPU to the server."""
 
     def __init__(self) -> None:
-        self.chunks: List[Tuple[float, bytes]] = []
+        self.chunks: list[tuple[float, bytes]] = []
 
     def data_received(self, data: bytes) -> None:
         self.chunks.append((time.monotonic(), data))
 
-    def arrivals(self) -> List[Tuple[int, float]]:
+    def arrivals(self) -> list[tuple[int, float]]:
         """Return (record number, time) for each record."""
         found = []
         rest = b""
@@ -75,7 +74,7 @@ class Server:
         self._address = "127.0.0.1", port
         self._transport = transport
         self._end = end  # the topic's end offset
-        self._pages: List[Page] = []
+        self._pages: list[Page] = []
         self.connections = contextlib.ExitStack()
 
     def _request(self, suffix: str = "") -> bytes:
@@ -100,7 +99,7 @@ class Server:
         await self._until_connected(count)
         await self._broadcast(1, 1000)
 
-    async def _broadcast(self, count: int, rate: float) -> List[float]:
+    async def _broadcast(self, count: int, rate: float) -> list[float]:
         """Produce records at a steady rate, check that each page receives them once, and return the sorted delays."""
         for page in self._pages:
             page.chunks.clear()
@@ -151,7 +150,7 @@ class Server:
         return {"delay_ms": 1000 * delays[-1]}
 
 
-def _value(number: int) -> Dict[str, Any]:
+def _value(number: int) -> dict[str, Any]:
     return {"number": number, "text": "x" * 60 + "%d-end" % number}
 
 
@@ -174,9 +173,9 @@ async def _server(kind: str, port: int, producer: kiel.Producer, transport: str,
         await process.wait()
 
 
-async def _compare(servers: List[Server], runs: int, run: Callable[[Server], Awaitable[Run]]) -> List[List[Run]]:
+async def _compare(servers: list[Server], runs: int, run: Callable[[Server], Awaitable[Run]]) -> list[list[Run]]:
     """Run kiel and the baseline in turn, and return the runs of each."""
-    sides: List[List[Run]] = [[], []]
+    sides: list[list[Run]] = [[], []]
     for _ in range(runs):
         for server, results in zip(servers, sides):
             began = time.monotonic()
@@ -185,19 +184,19 @@ async def _compare(servers: List[Server], runs: int, run: Callable[[Server], Awa
     return sides
 
 
-async def _broadcast_rows(servers: List[Server], transport: str, pages: int, smoke: bool) -> Rows:
+async def _broadcast_rows(servers: list[Server], transport: str, pages: int, smoke: bool) -> Rows:
     for server in servers:
         await asyncio.wait_for(server.connect(10 if smoke else pages), WAIT_SECONDS)
     rate = DELIVERIES_PER_SECOND / pages
     count = 2 if smoke else 1 + int(RUN_SECONDS * rate)
     ours, theirs = await _compare(servers, 1 if smoke else RUNS, lambda server: server.measure_broadcast(count, rate))
-    label = "{}, {:,} pages: ".format(transport, pages)
+    label = f"{transport}, {pages:,} pages: "
     cpu = published_row(label + "CPU time", "µs", "cpu_us", ours, theirs, BASELINE)
     delay = published_row(label + "p99 delay", "ms", "delay_ms", ours, theirs, BASELINE)
     return [dict(cpu, at_most=cpu["baseline"]), delay]
 
 
-async def _crowd_row(servers: List[Server], transport: str, is_resuming: bool, smoke: bool) -> Dict[str, Any]:
+async def _crowd_row(servers: list[Server], transport: str, is_resuming: bool, smoke: bool) -> dict[str, Any]:
     runs, count, size = (1, 10, 10) if smoke else (RUNS, CROWD_SECONDS * LIVE_RECORDS_PER_SECOND, CROWD)
     ours, theirs = await _compare(servers, runs, lambda server: server.measure_crowd(count, size, is_resuming))
     label = "{}, {:,} {} pages: longest live delay".format(transport, CROWD, "resuming" if is_resuming else "new")

@@ -7,7 +7,7 @@ import subprocess
 import sys
 import time
 import tracemalloc
-from typing import Any, Dict, List
+from typing import Any
 
 import kiel
 from kiel.protocol.records import BatchBuilder
@@ -33,7 +33,7 @@ def start_ms() -> float:
 async def second_member_ms() -> float:
     with EmbeddedCluster() as cluster:
         cluster.create_topic("events", 4)
-        members: List[Any] = [kiel.ManagedConsumer(cluster.brokers, "readers", ["events"]) for _ in range(2)]
+        members: list[Any] = [kiel.ManagedConsumer(cluster.brokers, "readers", ["events"]) for _ in range(2)]
         running = []
         for member in members:
             began = time.perf_counter()
@@ -78,7 +78,7 @@ def demo_seconds(smoke: bool) -> float:
     return time.perf_counter() - began
 
 
-def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
+def measure(port: int, smoke: bool) -> list[dict[str, Any]]:
     count = 4000 if smoke else 1000000
     start = statistics.median(start_ms() for _ in range(21))
     rebalance = asyncio.run(second_member_ms())

@@ -4,7 +4,8 @@ import asyncio
 import gc
 import statistics
 import uuid
-from typing import Any, Collection, Dict, List
+from collections.abc import Collection
+from typing import Any
 
 import kiel
 from benchmarks.partitions import PARTITIONS_PER_TOPIC, Ticker
@@ -18,8 +19,8 @@ DESCRIPTION = (
 )
 
 
-async def longest_block(brokers: List[str], topics: Collection[str], group_protocol: str) -> float:
-    options: Dict[str, Any] = dict(group_protocol=group_protocol, auto_offset_reset="earliest", api_timeout_ms=120000)
+async def longest_block(brokers: list[str], topics: Collection[str], group_protocol: str) -> float:
+    options: dict[str, Any] = dict(group_protocol=group_protocol, auto_offset_reset="earliest", api_timeout_ms=120000)
     async with kiel.ManagedConsumer(brokers, uuid.uuid4().hex, list(topics), **options) as consumer:
         ticker = Ticker()
         for topic in topics:
@@ -28,8 +29,8 @@ async def longest_block(brokers: List[str], topics: Collection[str], group_proto
     return ticker.cpu_gap
 
 
-def compare(brokers: List[str], topics: Collection[str], runs: int) -> List[Any]:
-    blocks: Dict[str, List[float]] = {"classic": [], "consumer": []}
+def compare(brokers: list[str], topics: Collection[str], runs: int) -> list[Any]:
+    blocks: dict[str, list[float]] = {"classic": [], "consumer": []}
     # A full garbage collection takes longer than either protocol, and would hit runs at random.
     gc.disable()
     try:
@@ -42,7 +43,7 @@ def compare(brokers: List[str], topics: Collection[str], runs: int) -> List[Any]
     return [row("classic protocol", classic), row("consumer protocol", consumer, at_most=round(1000 * classic, 1))]
 
 
-def measure(port: int, smoke: bool) -> List[Any]:
+def measure(port: int, smoke: bool) -> list[Any]:
     topics = {"large-%d" % number: 2 if smoke else PARTITIONS_PER_TOPIC for number in range(10)}
     with spawn(topics) as brokers:
         return compare(brokers, topics, 1 if smoke else 5)

@@ -7,8 +7,9 @@ import math
 import multiprocessing
 import time
 import uuid
+from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import ProcessPoolExecutor
-from typing import Any, AsyncIterator, Awaitable, Callable, Dict, List, Set, Tuple
+from typing import Any
 
 import aiokafka
 
@@ -39,7 +40,7 @@ Handler = Callable[[int], Awaitable[None]]
 
 
 @contextlib.asynccontextmanager
-async def kiel_handler(brokers: List[str], topic: str, flushes: bool) -> AsyncIterator[Handler]:
+async def kiel_handler(brokers: list[str], topic: str, flushes: bool) -> AsyncIterator[Handler]:
     async def handle(partition: int) -> None:
         sent = producer.produce(topic, VALUE, partition=partition)
         if flushes:
@@ -51,7 +52,7 @@ async def kiel_handler(brokers: List[str], topic: str, flushes: bool) -> AsyncIt
 
 
 @contextlib.asynccontextmanager
-async def aiokafka_handler(brokers: List[str], topic: str, flushes: bool) -> AsyncIterator[Handler]:
+async def aiokafka_handler(brokers: list[str], topic: str, flushes: bool) -> AsyncIterator[Handler]:
     async def handle(partition: int) -> None:
         sent = await producer.send(topic, VALUE, partition=partition)
         if flushes:
@@ -62,12 +63,12 @@ async def aiokafka_handler(brokers: List[str], topic: str, flushes: bool) -> Asy
         yield handle
 
 
-HANDLERS: Dict[str, Any] = {"kiel": kiel_handler, "aiokafka": aiokafka_handler, "confluent-kafka": confluent_sender}
+HANDLERS: dict[str, Any] = {"kiel": kiel_handler, "aiokafka": aiokafka_handler, "confluent-kafka": confluent_sender}
 
 
 async def serve(handle: Handler, rate: int, elected_at: Any) -> Run:
     """Start requests on schedule, even if the event loop is behind, until the backlog is gone."""
-    waiting: Set[Any] = set()
+    waiting: set[Any] = set()
     failures = []
 
     async def request(number: int) -> None:
@@ -95,14 +96,14 @@ async def serve(handle: Handler, rate: int, elected_at: Any) -> Run:
 
 
 # A client process's Barrier and election time. multiprocessing can pass these only when a process starts.
-_shared: List[Any] = []
+_shared: list[Any] = []
 
 
 def share(*objects: Any) -> None:
     _shared.extend(objects)
 
 
-def run_client(client: str, brokers: List[str], topic: str, rate: int, flushes: bool) -> Run:
+def run_client(client: str, brokers: list[str], topic: str, rate: int, flushes: bool) -> Run:
     connected, elected_at = _shared
 
     async def run() -> Run:
@@ -134,7 +135,7 @@ async def active_controller(servers: KafkaServers) -> int:
     return controller
 
 
-def crash_leader(servers: KafkaServers, rate: int, flushes: bool) -> Dict[str, Run]:
+def crash_leader(servers: KafkaServers, rate: int, flushes: bool) -> dict[str, Run]:
     """Run all clients through one crash, each in its own process."""
     servers.heal()
     topic = "recovery-" + uuid.uuid4().hex
@@ -159,7 +160,7 @@ def crash_leader(servers: KafkaServers, rate: int, flushes: bool) -> Dict[str, R
     return {name: job.result() for name, job in jobs.items()}
 
 
-def comparison_row(rate: int, flushes: bool, peer: str, rounds: List[Dict[str, Run]]) -> Dict[str, Any]:
+def comparison_row(rate: int, flushes: bool, peer: str, rounds: list[dict[str, Run]]) -> dict[str, Any]:
     label = "%s, %d requests/s" % ("Produce and flush" if flushes else "Awaited produce", rate)
     ours = [each["kiel"] for each in rounds]
     row = published_row(label, "s", "recovery", ours, [each[peer] for each in rounds], peer)
@@ -181,9 +182,9 @@ def comparison_row(rate: int, flushes: bool, peer: str, rounds: List[Dict[str, R
     return row
 
 
-def measure(port: int, smoke: bool) -> List[Any]:
+def measure(port: int, smoke: bool) -> list[Any]:
     cases = [(RATES[0], True)] if smoke else list(itertools.product(RATES, (False, True)))
-    rounds: Dict[Tuple[int, bool], List[Dict[str, Run]]] = {case: [] for case in cases}
+    rounds: dict[tuple[int, bool], list[dict[str, Run]]] = {case: [] for case in cases}
     with KafkaServers(brokers=3, config={"min.insync.replicas": 2}) as servers:
         for case in cases * (1 if smoke else RUNS):
             rounds[case].append(crash_leader(servers, *case))

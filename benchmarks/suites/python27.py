@@ -8,7 +8,8 @@ import subprocess
 import sys
 import threading
 import uuid
-from typing import Any, Dict, Iterator, List, NamedTuple, Optional
+from collections.abc import Iterator
+from typing import Any, NamedTuple
 
 import kiel
 from benchmarks import orders
@@ -35,7 +36,7 @@ class Stack(NamedTuple):
     port: int
     baseline: str
     has_create_topics: bool = True
-    compression: Optional[str] = None
+    compression: str | None = None
 
     @property
     def broker(self) -> str:
@@ -64,7 +65,7 @@ def _environment_note() -> str:
     return f"The clients ran on Python {version} ({build}), with {', '.join(PINNED).replace('==', ' ')}."
 
 
-def _run(client: str, job: Dict[str, Any]) -> Run:
+def _run(client: str, job: dict[str, Any]) -> Run:
     source = _installed("--no-deps", "kiel==0.9.3") if client == "kiel 0.9.3" else cache.ROOT
     path = import_path(source)
     command = [PYTHON, CONSUMER, json.dumps(dict(job, client=client))]
@@ -113,7 +114,7 @@ def _live_traffic(stack: Stack, topic: str) -> Iterator[None]:
             producing.result()
 
 
-def _compare(stack: Stack, workload: str, zookeeper: str, smoke: bool) -> Dict[str, Any]:
+def _compare(stack: Stack, workload: str, zookeeper: str, smoke: bool) -> dict[str, Any]:
     rounds, seconds, backlog = (1, 0.01, 200) if smoke else (RUNS, RUN_SECONDS, BACKLOG_RECORDS)
     batch_size = WORKLOADS[workload]
     with contextlib.ExitStack() as traffic:
@@ -134,7 +135,7 @@ def _compare(stack: Stack, workload: str, zookeeper: str, smoke: bool) -> Dict[s
     return published_row(f"{stack.label}, {workload}", "µs", "cpu_us", list(ours), list(theirs), stack.baseline)
 
 
-def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
+def measure(port: int, smoke: bool) -> list[dict[str, Any]]:
     note = _environment_note()
     with ZooKeeperServer() as zookeeper, old_kafka.OldKafka("0.9.0.1", zookeeper.address) as old:
         stacks = [

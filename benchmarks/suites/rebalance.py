@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import tempfile
 import time
-from typing import Any, Dict, List
+from typing import Any
 
 from tornado import ioloop
 
@@ -28,18 +28,18 @@ SESSION_MS = 2000
 TIMEOUTS = {"session_timeout_ms": SESSION_MS, "heartbeat_interval_ms": 1000}
 CONFIG = {"group.min.session.timeout.ms": 1000, "broker.session.timeout.ms": 3000, "broker.heartbeat.interval.ms": 500}
 
-Row = Dict[str, Any]
+Row = dict[str, Any]
 
 
 def row(label: str, seconds: float, **goal: Any) -> Row:
     return dict(goal, label=label, value=1000 * seconds, unit="ms")
 
 
-def longest_gap(times: List[float]) -> float:
+def longest_gap(times: list[float]) -> float:
     return max(later - earlier for earlier, later in zip(times, times[1:]))
 
 
-async def membership_changes(servers: KafkaServers, name: str, options: Any) -> List[Row]:
+async def membership_changes(servers: KafkaServers, name: str, options: Any) -> list[Row]:
     with tempfile.TemporaryDirectory() as directory:
         with contextlib.closing(Trial.on_new_topic(servers, directory, SEED, **options)) as trial:
             await trial.run(**SHORT)
@@ -62,7 +62,7 @@ async def membership_changes(servers: KafkaServers, name: str, options: Any) -> 
     return rows
 
 
-async def zookeeper_outage(servers: KafkaServers, zookeeper: ZooKeeperServer) -> List[Row]:
+async def zookeeper_outage(servers: KafkaServers, zookeeper: ZooKeeperServer) -> list[Row]:
     servers.create_topic("outage")
     app = App(await grouped_member_of(servers, zookeeper, "outage", ["outage"], zk_session_timeout_ms=1000), "outage")
     ticks = []
@@ -82,7 +82,7 @@ async def zookeeper_outage(servers: KafkaServers, zookeeper: ZooKeeperServer) ->
     ]
 
 
-async def coordinator_failure(servers: KafkaServers, directory: str) -> List[Row]:
+async def coordinator_failure(servers: KafkaServers, directory: str) -> list[Row]:
     """Kill the broker that coordinates both a kiel group and a librdkafka group."""
     servers.create_topic("failover", PARTITIONS, 3, {"message.timestamp.type": "LogAppendTime"})
     victim = admin.coordinator_of(servers.port(1), "kiel")
@@ -92,7 +92,7 @@ async def coordinator_failure(servers: KafkaServers, directory: str) -> List[Row
     ours = dict(common, group="kiel", protocol=None, options={"auto_offset_reset": "earliest"})
     theirs = dict(common, group=other, options={"auto.offset.reset": "earliest"})
     flow = Flow(servers.bootstrap, "failover")
-    logs: Dict[MemberProcess, List[Any]] = {
+    logs: dict[MemberProcess, list[Any]] = {
         MemberProcess(directory, "kiel", ours): [],
         MemberProcess(directory, "librdkafka", theirs, "tests.support.librdkafka_member"): [],
     }
@@ -119,7 +119,7 @@ async def coordinator_failure(servers: KafkaServers, directory: str) -> List[Row
         for member in logs:
             member.close()
 
-    def stall(events: List[Any]) -> float:
+    def stall(events: list[Any]) -> float:
         times = [[killed] for _ in range(PARTITIONS)]
         for each in group_log.handlings(events):
             times[each.partition].append(max(killed, each.time))
@@ -132,7 +132,7 @@ async def coordinator_failure(servers: KafkaServers, directory: str) -> List[Row
     ]
 
 
-def measure(port: int, smoke: bool) -> List[Row]:
+def measure(port: int, smoke: bool) -> list[Row]:
     """Return the result rows. The suite kills a broker, so it starts its own cluster and ignores `port`."""
     with ZooKeeperServer() as zookeeper, KafkaServers(brokers=1 if smoke else 3, config=CONFIG) as servers:
         groups = {

@@ -1,10 +1,8 @@
 """Measures how long a rolling deploy stalls a consumer group."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
-from typing import Any, Dict, List
+from typing import Any
 from unittest import mock
 
 import kiel
@@ -18,7 +16,7 @@ DESCRIPTION = (
     "heartbeat."
 )
 
-Rows = List[Dict[str, Any]]
+Rows = list[dict[str, Any]]
 
 ASSIGNORS = {"eager": kiel.RangeProtocol, "cooperative": kiel.CooperativeStickyProtocol}
 # Members send frequent heartbeats for a minute after a rebalance. The benchmark cannot wait that long.
@@ -39,7 +37,7 @@ def _topic(port: int, partitions: int) -> str:
     return name
 
 
-async def _deploys(deploys: List[RollingDeploy], smoke: bool) -> Rows:
+async def _deploys(deploys: list[RollingDeploy], smoke: bool) -> Rows:
     size = (2, 2, 0.0) if smoke else (10, 3, RECENT_REBALANCE_SECONDS + 0.5)
     rows: Rows = []
     for name, (first, *later) in zip(ASSIGNORS, await asyncio.gather(*[each.run(*size) for each in deploys])):

@@ -8,7 +8,7 @@ import tempfile
 import time
 import uuid
 from contextlib import ExitStack, closing
-from typing import Any, Dict, List, Tuple
+from typing import Any
 
 from benchmarks.suites.rebalance import row
 from tests.support import admin, group_log
@@ -27,7 +27,7 @@ PARTITIONS = 30
 RESTART_SECONDS = 2.5
 # A longer gap between two records of a partition means that the producer or the broker was stalled.
 PRODUCER_GAP_SECONDS = 0.12
-CLIENTS: Dict[str, Tuple[str, Dict[str, Any]]] = {
+CLIENTS: dict[str, tuple[str, dict[str, Any]]] = {
     "kiel": (
         "tests.support.group_member",
         {"protocol": None, "options": {"group_protocol": "consumer", "auto_offset_reset": "earliest"}},
@@ -40,14 +40,14 @@ CLIENTS: Dict[str, Tuple[str, Dict[str, Any]]] = {
 
 
 class RestartedGroup:
-    def __init__(self, client: str, brokers: List[str], topic: str, flow: Flow) -> None:
+    def __init__(self, client: str, brokers: list[str], topic: str, flow: Flow) -> None:
         self._program, settings = CLIENTS[client]
         self._settings = dict(settings, brokers=brokers, topic=topic, group="%s-%s" % (topic, client))
         self._directory = tempfile.mkdtemp()
         self._flow = flow
         self._standing = Standing()
-        self._members: List[MemberProcess] = []
-        self._events: List[Dict[str, Any]] = []
+        self._members: list[MemberProcess] = []
+        self._events: list[dict[str, Any]] = []
 
     def close(self) -> None:
         for member in self._members:
@@ -79,12 +79,12 @@ class RestartedGroup:
             await asyncio.sleep(RESTART_SECONDS)
         await self._wait_until_stable(len(old))
 
-    def stalls(self, began: float) -> Tuple[List[float], List[float]]:
+    def stalls(self, began: float) -> tuple[list[float], list[float]]:
         """Return the stalls of moved partitions and of retained ones since `began`, in seconds."""
         tenures = group_log.tenures(self._events)
-        previous: Dict[int, float] = {}
-        moved: List[group_log.Standstill] = []
-        retained: List[group_log.Standstill] = []
+        previous: dict[int, float] = {}
+        moved: list[group_log.Standstill] = []
+        retained: list[group_log.Standstill] = []
         for batch in group_log.handlings(self._events):
             before = previous.get(batch.partition, began)
             previous[batch.partition] = batch.time
@@ -100,7 +100,7 @@ class RestartedGroup:
         return list(map(group_log.seconds, moved)), list(map(group_log.seconds, retained))
 
 
-async def restart_groups(brokers: List[str], topic: str, clients: List[str], members: int) -> Dict[str, Any]:
+async def restart_groups(brokers: list[str], topic: str, clients: list[str], members: int) -> dict[str, Any]:
     flow = Flow(brokers, topic)
     flow.partitions = PARTITIONS
     producing = flow.run()
@@ -114,7 +114,7 @@ async def restart_groups(brokers: List[str], topic: str, clients: List[str], mem
     return {client: group.stalls(began) for client, group in zip(clients, groups)}
 
 
-def measure(port: int, smoke: bool) -> List[Any]:
+def measure(port: int, smoke: bool) -> list[Any]:
     topic = "restart-" + uuid.uuid4().hex
     admin.create_topic(port, topic, PARTITIONS, 1, {"message.timestamp.type": "LogAppendTime"})
     clients, members = (["kiel"], 1) if smoke else (list(CLIENTS), MEMBERS)

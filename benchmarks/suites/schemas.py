@@ -7,8 +7,9 @@ import json
 import os
 import time
 import uuid
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Callable, Dict, List, NamedTuple
+from typing import Any, NamedTuple
 
 import kiel
 from benchmarks.ticker import Ticker
@@ -43,11 +44,11 @@ class FormatCase(NamedTuple):
     confluent: Callable[..., Any]
 
 
-def field_types(*names: str) -> Dict[str, str]:
+def field_types(*names: str) -> dict[str, str]:
     return {key: names[[int, str, float, bool].index(type(each))] for key, each in VALUE.items()}
 
 
-def cases(url: str) -> Dict[str, FormatCase]:
+def cases(url: str) -> dict[str, FormatCase]:
     import fastavro
     import jsonschema_rs
     from confluent_kafka.schema_registry import SchemaRegistryClient, avro, json_schema, protobuf
@@ -101,9 +102,9 @@ def cases(url: str) -> Dict[str, FormatCase]:
     }
 
 
-async def best(rounds: int, count: int, *runs: Callable[[int], Any]) -> List[float]:
+async def best(rounds: int, count: int, *runs: Callable[[int], Any]) -> list[float]:
     """Return each run's lowest CPU time per record, in microseconds."""
-    times: List[List[float]] = [[] for _ in runs]
+    times: list[list[float]] = [[] for _ in runs]
     for _ in range(rounds):
         for samples, run in zip(times, runs):
             began = time.thread_time()
@@ -121,12 +122,12 @@ async def produce(producer: kiel.Producer, topic: str, value: Any, count: int) -
     await producer.produce_many(topic, [value] * count)
 
 
-async def consume(consumer: "kiel.SingleConsumer[Any, Any]", topic: str, count: int) -> None:
+async def consume(consumer: kiel.SingleConsumer[Any, Any], topic: str, count: int) -> None:
     while count:
         count -= len(await consumer.consume(topic, consumer.BEGINNING, min(count, 1000)))
 
 
-async def compare(brokers: str, name: str, case: FormatCase, rounds: int, count: int) -> List[Dict[str, Any]]:
+async def compare(brokers: str, name: str, case: FormatCase, rounds: int, count: int) -> list[dict[str, Any]]:
     from confluent_kafka.serialization import SerializationContext
 
     topics = await create_topics(brokers, 2)
@@ -161,7 +162,7 @@ async def loop_lag_ms(brokers: str, topic: str, schema_format: Any, count: int) 
     return sorted(ticker.delays)[len(ticker.delays) * 99 // 100]
 
 
-async def create_topics(brokers: str, count: int) -> List[str]:
+async def create_topics(brokers: str, count: int) -> list[str]:
     topics = ["schemas-" + uuid.uuid4().hex for _ in range(count)]
     async with kiel.Admin(brokers) as admin:
         await admin.create_topics(topics, 1)
@@ -178,7 +179,7 @@ async def schema_calls_without_formats(brokers: str, count: int) -> int:
     return sum(each.callcount for each in profile.getstats() if getattr(each.code, "co_filename", "").startswith(paths))
 
 
-def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
+def measure(port: int, smoke: bool) -> list[dict[str, Any]]:
     brokers = f"127.0.0.1:{port}"
     rows = []
     rounds, count = (2, 100) if smoke else (12, 10000)

@@ -7,7 +7,8 @@ import statistics
 import time
 import tracemalloc
 import uuid
-from typing import Any, Awaitable, Callable, Dict, List, cast
+from collections.abc import Awaitable, Callable
+from typing import Any, cast
 
 import confluent_kafka
 
@@ -44,7 +45,7 @@ WARM_UP_SECONDS = 25
 BATCHES = 3000
 PROBE_FETCHES = 300
 
-Row = Dict[str, Any]
+Row = dict[str, Any]
 
 
 class BareShareClient:
@@ -58,15 +59,15 @@ class BareShareClient:
         self._partition = partition
         self._conversation = Conversation("bare")
         self._session = ShareSession(group, random_id())
-        self.waits: Dict[str, List[float]] = collections.defaultdict(list)
+        self.waits: dict[str, list[float]] = collections.defaultdict(list)
 
-    def _exchange(self, operation: str, request: Any) -> List[Any]:
+    def _exchange(self, operation: str, request: Any) -> list[Any]:
         _, frame = self._conversation.send(request, 2)
         began = time.perf_counter()
         self._connection.sendall(frame)
         self._connection.recv(1, socket.MSG_PEEK)
         self.waits[operation].append(time.perf_counter() - began)
-        responses: List[Any] = []
+        responses: list[Any] = []
         while not responses:
             data = self._connection.recv(self._conversation.wanted)
             if not data:
@@ -82,7 +83,7 @@ class BareShareClient:
         """Return the records per second of waiting. Without `piggyback`, renew and accept in separate requests."""
         partitions = frozenset([self._partition])
         timed = 0
-        ranges: List[Any] = []
+        ranges: list[Any] = []
         while count > 0:
             request = self._session.fetch(partitions, _acks(self._partition, ranges, ACCEPT), limit, 0.5, 2**20)
             ranges = [each for result in self._exchange("fetch", request) for each in result.acquired_records]
@@ -98,7 +99,7 @@ class BareShareClient:
         return timed / sum(sum(each) for each in self.waits.values())
 
 
-def _acks(partition: SharePartition, ranges: List[Any], kind: int) -> Acks:
+def _acks(partition: SharePartition, ranges: list[Any], kind: int) -> Acks:
     acks = [AckRange(each.first_offset, each.last_offset, kind, cast(Any, None)) for each in ranges]
     return {partition: acks} if acks else {}
 
@@ -106,7 +107,7 @@ def _acks(partition: SharePartition, ranges: List[Any], kind: int) -> Acks:
 class DispatchOnlyClient(Client):
     """Fetches, decodes and accepts records through ``send()``, without membership, lock tracking or delivery."""
 
-    def handle_share_fetch_response(self, response: Any) -> List[Any]:
+    def handle_share_fetch_response(self, response: Any) -> list[Any]:
         results = [each for topic in response.responses for each in topic.partitions]
         if response.error_code or any(each.error_code or each.acknowledge_error_code for each in results):
             raise RuntimeError("the broker refused a request: %r" % response)
@@ -136,7 +137,7 @@ class ShareBenchmark:
         self._count = count
         self._port = port
         self._seconds = seconds
-        self._unused_groups: List[str] = []
+        self._unused_groups: list[str] = []
 
     async def fill(self, admin: Any, batch_size: int) -> None:
         self._admin = admin
@@ -201,7 +202,7 @@ class ShareBenchmark:
             client = BareShareClient(connection, await self._new_group(), self._partition)
             return client.read(min(self._count, limit * fetches), limit, piggyback=True)
 
-    async def response_ms(self) -> Dict[str, float]:
+    async def response_ms(self) -> dict[str, float]:
         with socket.create_connection(("127.0.0.1", self._port), 60) as connection:
             client = BareShareClient(connection, await self._new_group(), self._partition)
             client.read(min(self._count, DEFAULT_LIMIT * PROBE_FETCHES), DEFAULT_LIMIT, piggyback=False)
@@ -216,7 +217,7 @@ class ShareBenchmark:
         return float(delays[int(0.99 * len(delays))])
 
     async def growth_mib(self) -> float:
-        sizes: List[int] = []
+        sizes: list[int] = []
         tracemalloc.start()
         await self.run(self.with_kiel, DEFAULT_LIMIT, lambda: sizes.append(tracemalloc.get_traced_memory()[0]))
         tracemalloc.stop()
@@ -224,7 +225,7 @@ class ShareBenchmark:
         return (statistics.median(sizes[-quarter:]) - statistics.median(sizes[:quarter])) / 2**20
 
 
-async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
+async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> list[Row]:
     ours, theirs, floor = [], [], []
     for _ in range(rounds):
         ours.append(await bench.run(bench.with_kiel, limit))
@@ -245,7 +246,7 @@ async def _compare(bench: ShareBenchmark, limit: int, rounds: int) -> List[Row]:
     return [dict(row, label=f"limit {limit:,}: {row['label']}") for row in rows]
 
 
-async def _measure(port: int, smoke: bool) -> List[Row]:
+async def _measure(port: int, smoke: bool) -> list[Row]:
     batches, rounds, seconds = (12, 1, 0.001) if smoke else (BATCHES, RUNS, RUN_SECONDS)
     bench = ShareBenchmark(port, DEFAULT_LIMIT * batches, seconds)
     async with kiel.Admin("127.0.0.1:%d" % port) as admin:
@@ -272,5 +273,5 @@ async def _measure(port: int, smoke: bool) -> List[Row]:
     ]
 
 
-def measure(port: int, smoke: bool) -> List[Row]:
+def measure(port: int, smoke: bool) -> list[Row]:
     return asyncio.run(_measure(port, smoke))

@@ -10,7 +10,8 @@ import socket
 import statistics
 import sys
 import uuid
-from typing import Any, Dict, Iterator, List
+from collections.abc import Iterator
+from typing import Any
 
 from benchmarks.figures import RUNS
 from benchmarks.shop.browsers import Browsers
@@ -41,7 +42,7 @@ TOPICS_AND_GROUPS = re.compile(r'(?<!settings\[)"(orders|invoices|rejects|billin
 
 
 @contextlib.contextmanager
-def service(command: List[str], broker_port: int, zookeeper: str) -> Iterator[Browsers]:
+def service(command: list[str], broker_port: int, zookeeper: str) -> Iterator[Browsers]:
     """Run a copy of the shop that has its own topics and groups."""
     prefix = "bench-shop-%s-" % uuid.uuid4().hex[:8]
     (port,) = kafka.free_ports(1)
@@ -117,13 +118,13 @@ async def highest_rate(browsers: Browsers, scale: float) -> Run:
     return {"seconds": seconds, "rate": low}
 
 
-def comparison(label: str, unit: str, metric: str, rounds: List[Any]) -> Dict[str, Any]:
+def comparison(label: str, unit: str, metric: str, rounds: list[Any]) -> dict[str, Any]:
     return published_row(
         label, unit, metric, [ours for ours, _ in rounds], [theirs for _, theirs in rounds], "aiokafka"
     )
 
 
-async def live_rows(shop: Browsers, peer: Browsers, rate: int, count: int, seconds: float) -> List[Dict[str, Any]]:
+async def live_rows(shop: Browsers, peer: Browsers, rate: int, count: int, seconds: float) -> list[dict[str, Any]]:
     """Both services run at once, so they meet the same noise. Their orders alternate."""
     rounds = []
     for _ in range(count):
@@ -133,7 +134,7 @@ async def live_rows(shop: Browsers, peer: Browsers, rate: int, count: int, secon
     return [cpu, comparison("Order to invoice (p50), %d orders/s" % rate, "ms", "p50_ms", rounds)]
 
 
-async def compare(port: int, zookeeper: str, count: int, scale: float) -> List[Dict[str, Any]]:
+async def compare(port: int, zookeeper: str, count: int, scale: float) -> list[dict[str, Any]]:
     with contextlib.ExitStack() as running:
         shop = running.enter_context(service([sys.executable, "with_kiel.py"], port, zookeeper))
         peer = running.enter_context(service([sys.executable, "with_aiokafka.py"], port, zookeeper))
@@ -151,7 +152,7 @@ async def compare(port: int, zookeeper: str, count: int, scale: float) -> List[D
     return [*rows, dict(highest, at_least=highest["baseline"]), dict(recovery, at_most=CATCH_UP_GOAL_SECONDS)]
 
 
-async def on_python27(port: int, zookeeper: str, count: int, scale: float) -> Dict[str, Any]:
+async def on_python27(port: int, zookeeper: str, count: int, scale: float) -> dict[str, Any]:
     """aiokafka requires Python 3, so this row has no baseline."""
     command = ["env", "PYTHONPATH=" + python27.import_path(cache.ROOT), python27.PYTHON, "with_kiel.py"]
     with service(command, port, zookeeper) as shop:
@@ -167,7 +168,7 @@ async def on_python27(port: int, zookeeper: str, count: int, scale: float) -> Di
     }
 
 
-def measure(port: int, smoke: bool) -> List[Dict[str, Any]]:
+def measure(port: int, smoke: bool) -> list[dict[str, Any]]:
     # Each waiting browser has a socket, here and in the service.
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(OPEN_FILES, hard)), hard))

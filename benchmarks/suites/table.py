@@ -8,7 +8,8 @@ import resource
 import statistics
 import time
 import uuid
-from typing import Any, Callable, Dict, List
+from collections.abc import Callable
+from typing import Any
 
 import confluent_kafka
 
@@ -27,14 +28,14 @@ PARTITIONS = 3
 # The allowance for the timestamp, partition and offset that a Table keeps for each key
 BYTES_PER_KEY = 100
 
-Result = Dict[str, float]
+Result = dict[str, float]
 
 
-def price(number: int) -> Dict[str, int]:
+def price(number: int) -> dict[str, int]:
     return {"id": number, "cents": number % 10000}
 
 
-def key_of(value: Dict[str, int]) -> str:
+def key_of(value: dict[str, int]) -> str:
     return "item-%d" % value["id"]
 
 
@@ -57,13 +58,13 @@ def with_table(brokers: str, topic: str, count: int, library: str) -> Result:
 
 def loop_lag(brokers: str, topic: str) -> Result:
     """Return the p99 lag in wall time, and the p99 of the CPU time between ticks, which a busy host cannot raise."""
-    cpu_times: List[float] = []
+    cpu_times: list[float] = []
 
     def tick() -> None:
         cpu_times.append(time.thread_time())
         asyncio.get_running_loop().call_later(0.001, tick)
 
-    async def load() -> List[float]:
+    async def load() -> list[float]:
         ticker = Ticker()
         tick()
         async with kiel.Table(brokers, topic):
@@ -74,7 +75,7 @@ def loop_lag(brokers: str, topic: str) -> Result:
     return {"wall": p99(delays), "cpu": 1000 * p99([end - start for start, end in zip(cpu_times, cpu_times[1:])])}
 
 
-def p99(values: List[float]) -> float:
+def p99(values: list[float]) -> float:
     return sorted(values)[len(values) * 99 // 100]
 
 
@@ -84,14 +85,14 @@ def parser(name: str) -> Callable[[bytes], Any]:
 
 
 def with_confluent(brokers: str, topic: str, count: int, library: str) -> Result:
-    table: Dict[str, Any] = {}
+    table: dict[str, Any] = {}
     loads = parser(library)
     began = time.perf_counter()
     consumer = confluent_kafka.Consumer({"bootstrap.servers": brokers, "group.id": topic, "enable.auto.commit": False})
     consumer.assign([confluent_kafka.TopicPartition(topic, each, 0) for each in range(PARTITIONS)])
     remaining = count
     while remaining:
-        messages: List[Any] = consumer.consume(min(2000, remaining), 1)
+        messages: list[Any] = consumer.consume(min(2000, remaining), 1)
         remaining -= len(messages)
         for message in messages:
             key = message.key().decode()
@@ -130,11 +131,11 @@ async def delete(brokers: str, topic: str) -> None:
         await admin.delete_topics(topic)
 
 
-def measure(port: int, smoke: bool) -> List[Any]:
+def measure(port: int, smoke: bool) -> list[Any]:
     source = "127.0.0.1:%d" % port, "table-" + uuid.uuid4().hex, 5000 if smoke else 1000000
     brokers, topic, count = source
     asyncio.run(fill(*source))
-    runs: Dict[Any, List[Result]] = {
+    runs: dict[Any, list[Result]] = {
         (load, library): [] for library in ("json", "orjson") for load in (with_table, with_confluent)
     }
     try:

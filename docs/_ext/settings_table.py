@@ -2,7 +2,8 @@
 
 import importlib
 import inspect
-from typing import Any, Dict, Iterator, List
+from collections.abc import Iterator
+from typing import Any
 
 from docutils import nodes
 from docutils.parsers.rst import Directive
@@ -14,9 +15,9 @@ HEADER = ("Setting", "Default", "Meaning (Java and librdkafka properties)")
 OTHER_MILLISECONDS = ("max_wait_time", "ack_timeout")
 
 
-def defaults_of(client_class: type) -> Dict[str, Any]:
+def defaults_of(client_class: type) -> dict[str, Any]:
     """Return {setting: default}, including inherited settings."""
-    found: Dict[str, Any] = {}
+    found: dict[str, Any] = {}
     for each in inspect.getmro(client_class)[:-1]:
         for name, argument in inspect.signature(vars(each).get("__init__", lambda: None)).parameters.items():
             if name != "self" and argument.kind is not argument.VAR_KEYWORD:
@@ -41,7 +42,7 @@ def format_default(name: str, value: Any) -> str:
     return f"{value:,}"
 
 
-def rows(module_name: str, class_name: str) -> Iterator[List[str]]:
+def rows(module_name: str, class_name: str) -> Iterator[list[str]]:
     defaults = defaults_of(getattr(kiel, class_name.rpartition(".")[2]))
     for setting in importlib.import_module(module_name).SETTINGS:
         if setting.is_reused:
@@ -58,7 +59,7 @@ def rows(module_name: str, class_name: str) -> Iterator[List[str]]:
 class SettingsTable(Directive):
     required_arguments = 2
 
-    def run(self) -> List[nodes.Node]:
+    def run(self) -> list[nodes.Node]:
         lines = [".. list-table::", "   :header-rows: 1", ""]
         for row in [list(HEADER), *rows(*self.arguments)]:
             lines += ["   %s - %s" % (" " if index else "*", cell) for index, cell in enumerate(row)]
@@ -67,6 +68,6 @@ class SettingsTable(Directive):
         return list(parent.children)
 
 
-def setup(app: Any) -> Dict[str, bool]:
+def setup(app: Any) -> dict[str, bool]:
     app.add_directive("settings", SettingsTable)
     return {"parallel_read_safe": True}

@@ -9,7 +9,7 @@ import inspect
 import pathlib
 import pydoc
 import re
-from typing import Any, Dict, Optional, Tuple
+from typing import Any
 
 from tornado import gen
 
@@ -17,8 +17,8 @@ from tornado import gen
 OBJECT_REPR = re.compile(r"<(?:class '[\w.]*\.|function )(\w+)'?>")
 
 
-@functools.lru_cache(maxsize=None)
-def stub_return_types(owner: type) -> Dict[str, str]:
+@functools.cache
+def stub_return_types(owner: type) -> dict[str, str]:
     """Return {method: return type} from the stub of a class, which is empty if the class has none."""
     stub = pathlib.Path(inspect.getfile(owner)).with_suffix(".pyi")
     if not stub.exists():
@@ -43,8 +43,8 @@ def returns_future(full_name: str, method: Any) -> bool:
 
 
 def correct_signature(
-    app: Any, kind: str, name: str, target: Any, options: Any, arguments: Optional[str], returns: Optional[str]
-) -> Optional[Tuple[str, Optional[str]]]:
+    app: Any, kind: str, name: str, target: Any, options: Any, arguments: str | None, returns: str | None
+) -> tuple[str, str | None] | None:
     if arguments is None:
         return None
     if kind == "method" and "Future" not in (returns or "") and returns_future(name, target):
@@ -52,6 +52,6 @@ def correct_signature(
     return OBJECT_REPR.sub(r"\1", arguments), returns
 
 
-def setup(app: Any) -> Dict[str, bool]:
+def setup(app: Any) -> dict[str, bool]:
     app.connect("autodoc-process-signature", correct_signature)
     return {"parallel_read_safe": True}

@@ -9,7 +9,7 @@ import kiel
 from rejects import is_valid
 
 
-class Archive(object):
+class Archive:
     def __init__(self, create_member, database, rejects):
         self.consumer = create_member(
             "archive",

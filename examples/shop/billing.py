@@ -4,7 +4,7 @@ import kiel
 from rejects import is_valid
 
 
-class Billing(object):
+class Billing:
     def __init__(self, create_member, producer, rejects):
         self.consumer = create_member("billing", max_poll_records=100)
         self.producer = producer

@@ -12,7 +12,7 @@ log = logging.getLogger("shop")
 MAX_AGE_SECONDS = 10
 
 
-class EndOffsets(object):
+class EndOffsets:
     """Polls Kafka, because an idle topic and a cut network look the same."""
 
     def __init__(self):

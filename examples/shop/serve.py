@@ -7,7 +7,6 @@ import argparse
 import errno
 import logging
 import os
-import socket
 import sys
 import threading
 import time
@@ -64,7 +63,7 @@ def parse_options():
 def listen(host, port):
     try:
         sockets = netutil.bind_sockets(port, host)
-    except socket.error as error:
+    except OSError as error:
         if error.errno != errno.EADDRINUSE:
             sys.exit("Cannot listen on %s:%d: %s" % (host, port, error))
         option = "--port %d" % (port + 1)

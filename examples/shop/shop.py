@@ -10,7 +10,7 @@ from health import EndOffsets, Health
 from rejects import Rejects
 
 
-class Shop(object):
+class Shop:
     def __init__(self, brokers, zk_hosts, database):
         common = dict(
             connect_in_background=True,  # start even if Kafka is down
@@ -34,9 +34,7 @@ class Shop(object):
 
         self.billing = Billing(create_member, producer, rejects)
         self.archive = Archive(create_member, database, rejects)
-        self.reader = kiel.SingleConsumer(
-            brokers, key_deserializer=str, **common
-        )
+        self.reader = kiel.SingleConsumer(brokers, key_deserializer=str, **common)
         members = [self.billing.consumer, self.archive.consumer]
         self.clients = members + [self.reader, producer]
         self.end_offsets = EndOffsets()

@@ -24,7 +24,7 @@ class ShopTest(testing.AsyncHTTPTestCase):
         for client in self.shop.clients:
             self.io_loop.run_sync(client.close)
         self.io_loop.run_sync(lambda: self.loops)
-        super(ShopTest, self).tearDown()
+        super().tearDown()
 
     def test_order_is_billed(self):
         response = self.fetch("/orders", method="POST", body="item=tea")

@@ -3,16 +3,14 @@
 import re
 import ssl
 import weakref
+from collections.abc import Callable
+from typing import Any
 
 from tornado import gen, ioloop
 
 from kiel import settings
 from kiel.certificates.loader import CertificateLoader
 from kiel.exc import ConfigurationError
-
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Optional  # noqa: F401
 
 OPTIONS = (
     "ca_certs",
@@ -27,11 +25,10 @@ OPTIONS = (
 )
 
 # The origin of each context that was built from a dict. Clients pass their context on to the clients they create.
-_loaders = weakref.WeakKeyDictionary()  # type: weakref.WeakKeyDictionary[ssl.SSLContext, CertificateLoader]
+_loaders: weakref.WeakKeyDictionary[ssl.SSLContext, CertificateLoader] = weakref.WeakKeyDictionary()
 
 
-def context(name, value, password=None):
-    # type: (str, object, Optional[Callable[[], str]]) -> Optional[ssl.SSLContext]
+def context(name: str, value: object, password: Callable[[], str] | None = None) -> ssl.SSLContext | None:
     """Return the SSLContext for the setting `name`, or None without TLS. Raise ConfigurationError if it is invalid.
 
     True selects the system's CA certificates. A dict has the keys of Tornado's ``ssl_options``, but the certificate
@@ -64,8 +61,7 @@ def context(name, value, password=None):
 
 
 @gen.coroutine
-def current(original):
-    # type: (ssl.SSLContext) -> Any
+def current(original: ssl.SSLContext) -> Any:
     """Return the SSLContext for a new connection: `original`, or its replacement if its files have changed."""
     loader = _loaders.get(original)
     if loader is not None and loader.is_stale:
@@ -75,8 +71,7 @@ def current(original):
     return latest
 
 
-def _follow_patching(value):
-    # type: (object) -> None
+def _follow_patching(value: object) -> None:
     """Give an SSLContext that predates the patching of gevent or eventlet their class, which adds no state.
 
     The original class cannot wrap a socket any more, and a context cannot be copied.

@@ -1,11 +1,9 @@
 """Recognizes Java's key stores and trust stores by content, and converts PKCS12 stores to PEM."""
 
 import re
+from typing import Any
 
 from kiel import libraries
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, List, Optional, Tuple  # noqa: F401
 
 JKS_ADVICE = (
     "is a JKS store, which is not supported. Convert it with "
@@ -22,18 +20,15 @@ class LockedStoreError(ValueError):
     """The password is missing or wrong, or the store is damaged. The library does not distinguish these."""
 
 
-def is_pkcs12(data):
-    # type: (bytes) -> bool
+def is_pkcs12(data: bytes) -> bool:
     return _PKCS12.match(data) is not None
 
 
-def is_jks(data):
-    # type: (bytes) -> bool
+def is_jks(data: bytes) -> bool:
     return data.startswith(_JKS_MAGIC)
 
 
-def trusted_certificates(data, password):
-    # type: (bytes, Optional[bytes]) -> str
+def trusted_certificates(data: bytes, password: bytes | None) -> str:
     """Return all certificates of a PKCS12 store as PEM text, or raise ValueError."""
     _, certificates = _open(data, password, "trust store", '"ca_password" (ssl.truststore.password)')
     if not certificates:
@@ -41,8 +36,7 @@ def trusted_certificates(data, password):
     return _as_pem(certificates)
 
 
-def key_and_chain(data, password, passphrase):
-    # type: (bytes, Optional[bytes], bytes) -> str
+def key_and_chain(data: bytes, password: bytes | None, passphrase: bytes) -> str:
     """Return a PKCS12 store's first key, encrypted with `passphrase`, and its chain as PEM, or raise ValueError."""
     key, certificates = _open(data, password, "key store", '"password" (ssl.keystore.password)')
     if key is None or not certificates:
@@ -54,8 +48,7 @@ def key_and_chain(data, password, passphrase):
     return pem.decode("ascii") + _as_pem(_chain(certificates))
 
 
-def _open(data, password, kind, setting):
-    # type: (bytes, Optional[bytes], str, str) -> Tuple[Any, List[Any]]
+def _open(data: bytes, password: bytes | None, kind: str, setting: str) -> tuple[Any, list[Any]]:
     """Return the private key or None, and the certificates, starting with the key's."""
     with libraries.required("cryptography"):
         from cryptography.exceptions import UnsupportedAlgorithm
@@ -70,8 +63,7 @@ def _open(data, password, kind, setting):
     return key, ([] if certificate is None else [certificate]) + others
 
 
-def _chain(certificates):
-    # type: (List[Any]) -> List[Any]
+def _chain(certificates: list[Any]) -> list[Any]:
     """Return the first certificate and its issuers in order. A key store may also hold unrelated certificates."""
     chain = certificates[:1]
     while chain[-1].issuer != chain[-1].subject:
@@ -82,8 +74,7 @@ def _chain(certificates):
     return chain
 
 
-def _as_pem(certificates):
-    # type: (List[Any]) -> str
+def _as_pem(certificates: list[Any]) -> str:
     from cryptography.hazmat.primitives.serialization import Encoding
 
     return b"".join(each.public_bytes(Encoding.PEM) for each in certificates).decode("ascii")

@@ -7,10 +7,9 @@ import six
 from kiel import __version__, escaping
 from kiel.cli import doctor, error_rewriting, help_examples, options
 from kiel.cli.command_parser import CommandParser
+from kiel.cli.commands import COMMANDS
 from kiel.exc import AuthenticationError, KielError, NoBrokersError
 from kiel.zookeeper.validation import MISPLACED_CHROOT, has_misplaced_chroot
-
-from kiel.cli.commands import COMMANDS
 
 
 def parser():

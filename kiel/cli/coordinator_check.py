@@ -1,6 +1,7 @@
 """The doctor's check that the cluster has a group coordinator, without which no consumer group works."""
 
 import contextlib
+from typing import Any
 
 from tornado import gen
 
@@ -13,11 +14,7 @@ from kiel.protocol.coordinator import GroupCoordinatorRequest
 from kiel.protocol.describe_configs import DescribeConfigsRequest, all_configs_request
 from kiel.protocol.fetch import FetchRequest
 from kiel.protocol.metadata import OFFSETS_TOPIC, MetadataRequest, MetadataRequestTopic
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional, Tuple  # noqa: F401
-
-    from kiel.connection import Connection, Settings  # noqa: F401
+lazy from kiel.connection import Connection, Settings
 
 # Looking up a group's coordinator does not create the group.
 GROUP = "kiel-doctor"
@@ -46,8 +43,7 @@ DENIED = "To check the coordinator, allow Describe on the group %s." % GROUP
 
 
 @gen.coroutine
-def check(address, settings, broker_count):
-    # type: (Tuple[str, int], Settings, int) -> Any
+def check(address: tuple[str, int], settings: Settings, broker_count: int) -> Any:
     """Ask a usable broker. Return {"ok", "broker": the coordinator's id}, or {"ok", "problem", "advice"}.
 
     "ok" is None if an ACL prevents the check, which says nothing about the application's own groups. A coordinator
@@ -74,8 +70,7 @@ def check(address, settings, broker_count):
 
 
 @gen.coroutine
-def _find_coordinator(connection, settings):
-    # type: (Connection, Settings) -> Any
+def _find_coordinator(connection: Connection, settings: Settings) -> Any:
     """Retry for one request timeout, because a cluster's first lookup only starts to create __consumer_offsets."""
     deadline = clock.now() + settings.request_timeout
     while True:
@@ -90,8 +85,7 @@ def _find_coordinator(connection, settings):
 
 
 @gen.coroutine
-def _replica_shortage(connection):
-    # type: (Connection) -> Any
+def _replica_shortage(connection: Connection) -> Any:
     """Describe the partitions of __consumer_offsets that reject writes. None: there are none, or that is unknown."""
     try:
         configs = yield connection.send(all_configs_request(TOPIC_RESOURCE, [OFFSETS_TOPIC]))
@@ -112,8 +106,7 @@ def _replica_shortage(connection):
         return text % (len(short), len(partitions), OFFSETS_TOPIC, required)
 
 
-def _min_insync_replicas(response):
-    # type: (Any) -> Optional[int]
+def _min_insync_replicas(response: Any) -> int | None:
     """Without the DescribeConfigs ACL, the response has no configs."""
     for result in response.results:
         for config in result.configs:

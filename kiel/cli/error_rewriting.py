@@ -2,9 +2,7 @@
 
 import logging
 import re
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Sequence, Tuple  # noqa: F401
+from collections.abc import Sequence
 
 # The flag for each client setting that a message may name.
 FLAGS = (
@@ -42,8 +40,7 @@ _PHRASES = (
 _SETTING = r"(?<![^\s(])%s(?![^\s),;:=])"
 
 
-def with_flags(text, flags=FLAGS):
-    # type: (str, Sequence[Tuple[str, str]]) -> str
+def with_flags(text: str, flags: Sequence[tuple[str, str]] = FLAGS) -> str:
     """Return a message with flags in place of Python argument names."""
     for pattern, replacement in _PHRASES:
         text = re.sub(pattern, replacement, text)
@@ -55,6 +52,5 @@ def with_flags(text, flags=FLAGS):
 class FlagFormatter(logging.Formatter):
     """Applies ``with_flags`` to log messages."""
 
-    def format(self, record):
-        # type: (logging.LogRecord) -> str
-        return with_flags(super(FlagFormatter, self).format(record))
+    def format(self, record: logging.LogRecord) -> str:
+        return with_flags(super().format(record))

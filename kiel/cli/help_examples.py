@@ -1,7 +1,6 @@
 """The examples that open each ``--help`` page."""
 
-if False:  # Python 2.7 has no typing module.
-    from kiel.cli.command_parser import CommandParser  # noqa: F401
+lazy from kiel.cli.command_parser import CommandParser
 
 # A page shows the first few examples that begin with its command.
 PER_PAGE = 4
@@ -63,8 +62,7 @@ EXAMPLES = (
 )
 
 
-def add_to(parser, prefix=""):
-    # type: (CommandParser, str) -> None
+def add_to(parser: CommandParser, prefix: str = "") -> None:
     """Set the examples of a parser and all its subcommands."""
     parser.examples = [line for line in EXAMPLES if (line + " ").startswith(prefix)][:PER_PAGE]
     for name, subparser in parser.subcommands.items():

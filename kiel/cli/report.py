@@ -1,10 +1,11 @@
 """Findings as text."""
 import re
+from typing import TYPE_CHECKING
 
 from kiel.cli.examination import APIS
 from kiel.protocol.records import chosen
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Any, Dict, List  # noqa: F401
 
 COLUMNS = (

@@ -1,14 +1,13 @@
 """The doctor's check that ZooKeeper accepts a session and lets it read kiel's consumer groups."""
 
+from typing import Any
+
 from tornado import gen
 
 from kiel.cli import error_rewriting
 from kiel.exc import ZooKeeperError, text_of
 from kiel.zookeeper.group_inspector import AccessDenied, GroupInspector
 from kiel.zookeeper.validation import each_server
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Optional  # noqa: F401
 
 UNREACHABLE = (
     "Check that the host name resolves, that this is ZooKeeper's clientPort (usually 2181) and no firewall blocks it, "
@@ -18,8 +17,7 @@ DENIED = "ZooKeeper accepts a wrong digest password when a client connects, and 
 
 
 @gen.coroutine
-def check(zk_hosts, zk_options, timeout_ms):
-    # type: (str, Optional[Dict[str, Any]], float) -> Any
+def check(zk_hosts: str, zk_options: dict[str, Any] | None, timeout_ms: float) -> Any:
     """Return a finding for each server, because a client that connects to one does not notice that another is down.
 
     A finding has "address" and "ok", and either the "readable" and "denied" groups, or "problem" and "advice".
@@ -29,8 +27,7 @@ def check(zk_hosts, zk_options, timeout_ms):
 
 
 @gen.coroutine
-def _check_server(address, zk_options, timeout_ms):
-    # type: (str, Optional[Dict[str, Any]], float) -> Any
+def _check_server(address: str, zk_options: dict[str, Any] | None, timeout_ms: float) -> Any:
     inspector = GroupInspector(address, zk_options, timeout_ms)
     finding = {"address": address, "ok": True}
     try:
@@ -43,11 +40,10 @@ def _check_server(address, zk_options, timeout_ms):
 
 
 @gen.coroutine
-def _read_groups(inspector):
-    # type: (GroupInspector) -> Any
+def _read_groups(inspector: GroupInspector) -> Any:
     """Groups may belong to other users, so raise AccessDenied only if the credentials fit none of them."""
-    readable = []  # type: List[str]
-    denied = {}  # type: Dict[str, AccessDenied]
+    readable: list[str] = []
+    denied: dict[str, AccessDenied] = {}
     for group in (yield inspector.groups()):
         try:
             yield inspector.member_names(group)

@@ -1,16 +1,12 @@
 """The part of a health check that asks whether a connected client still reaches a broker."""
 
+lazy from tornado.concurrent import Future
+
 from kiel import clock
 from kiel.clients import internal_api
 from kiel.exc import AuthenticationError
 from kiel.metrics.latency_histograms import REQUEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Optional  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.clients.client import Client  # noqa: F401
+lazy from kiel.clients.client import Client
 
 # Probes make an idle client contact a broker at this interval. It is not ready if no response arrives in the timeout.
 BROKER_CHECK_SECONDS = 5.0
@@ -19,8 +15,7 @@ BROKER_TIMEOUT_SECONDS = 10.0
 AUTHENTICATION_FAILED = "authentication with the brokers failed; check the credentials"
 
 
-def outage_reason(client):
-    # type: (Client) -> str
+def outage_reason(client: Client) -> str:
     """Return why no broker responds. Probes may be public, so this includes no address or user name."""
     failure = client.cluster.failure
     # A retriable failure, such as an expired token, is the cause of a NoBrokersError.
@@ -29,17 +24,15 @@ def outage_reason(client):
     return "no broker is reachable"
 
 
-class BrokerCheck(object):
+class BrokerCheck:
     """Detects an outage that an idle client would not notice. It never waits: a later probe gets the result."""
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         self._responses = 0
         self._checked_at = float("-inf")
-        self._refreshing = None  # type: Optional[Future[None]]
+        self._refreshing: Future[None] | None = None
 
-    def is_reachable(self, client):
-        # type: (Client) -> bool
+    def is_reachable(self, client: Client) -> bool:
         """Return whether a broker responds, and refresh metadata unless other traffic shows that."""
         cluster = client.cluster
         now = clock.now()

@@ -1,9 +1,7 @@
 from asyncio import Future
 from collections.abc import Callable, Mapping
 from types import TracebackType
-from typing import Any
-
-from typing_extensions import Self, Unpack
+from typing import Any, Self, Unpack
 
 from kiel.background_tasks import BackgroundTasks
 from kiel.clients.argument_types import (

@@ -8,16 +8,15 @@ The records' Futures belong to the old loop, and never end.
 # This module is a part of Producer, and moves the components' state from one instance to another.
 # ruff: noqa: SLF001
 
+from collections.abc import Callable
+from typing import Any
+
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel import clock, escaping, futures
 from kiel.exc import DeadlineError, KielError
 from kiel.producing.batch import has_only_trace_headers
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, List  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -27,33 +26,29 @@ RESPONSE_SECONDS = 1.0
 POLL_SECONDS = 0.01
 
 
-class _Receipt(object):
+class _Receipt:
     """Stands in for the Futures of many records, and counts those that are acknowledged."""
 
-    def __init__(self, are_headers_optional):
-        # type: (bool) -> None
+    def __init__(self, are_headers_optional: bool) -> None:
         self.are_headers_optional = are_headers_optional
         self.acknowledged = 0
 
-    def set_result(self, _):
-        # type: (object) -> None
+    def set_result(self, _: object) -> None:
         self.acknowledged += 1
 
-    def cancelled(self):
-        # type: () -> bool
+    def cancelled(self) -> bool:
         """Nobody reads a failure, which the successor logs."""
         return True
 
 
-class ExitFlush(object):
+class ExitFlush:
     """The last flush of `producer`, which is closed afterwards. Its ``unsent_count`` then counts the lost records.
 
     :param new_successor: returns an unconnected Producer with the same settings, which connects in the background
     :param seconds: the longest that it may take
     """
 
-    def __init__(self, producer, new_successor, seconds):
-        # type: (Any, Callable[[], Any], float) -> None
+    def __init__(self, producer: Any, new_successor: Callable[[], Any], seconds: float) -> None:
         self._producer = producer
         self._new_successor = new_successor
         self._seconds = seconds
@@ -61,30 +56,26 @@ class ExitFlush(object):
         self._moved = 0
 
     @property
-    def is_needed(self):
-        # type: () -> bool
+    def is_needed(self) -> bool:
         return bool(self._producer._outcomes.unsent.total or self._producer._has_pending_collections())
 
-    def run(self):
-        # type: () -> Future[None]
+    def run(self) -> Future[None]:
         """Call this on a private event loop, when the process exits."""
         if self._producer._home.is_running_in_another_thread():
             return self._wait_for_own_loop(clock.now() + self._seconds)
         return self.send()
 
     @gen.coroutine
-    def _wait_for_own_loop(self, deadline):
-        # type: (float) -> Any
+    def _wait_for_own_loop(self, deadline: float) -> Any:
         """A daemon thread's event loop keeps running at exit, and only needs time."""
         producer = self._producer
-        flushes = []  # type: List[Future[None]]
+        flushes: list[Future[None]] = []
         producer.loop.add_callback(lambda: flushes.append(futures.keep_quiet(producer._flush(None))))
         while clock.now() < deadline and not (flushes and flushes[0].done()):
             yield gen.sleep(POLL_SECONDS)
 
     @gen.coroutine
-    def send(self):
-        # type: () -> Any
+    def send(self) -> Any:
         """Send the records from this event loop. The producer's own must be stopped or blocked."""
         began = clock.now()
         deadline = began + self._seconds
@@ -111,8 +102,7 @@ class ExitFlush(object):
         producer._outcomes.unsent.reset(self._moved - sum(each.acknowledged for each in self._receipts.values()))
         producer._abandon()
 
-    def _move_records(self, successor, responses, deadline):
-        # type: (Any, Dict[Any, Any], float) -> None
+    def _move_records(self, successor: Any, responses: dict[Any, Any], deadline: float) -> None:
         """`responses` is {Batch: (its PartitionProduceResponse, the version of Produce)}."""
         accumulator = successor._accumulator
         batches = accumulator.take_over(self._producer._accumulator, deadline)
@@ -129,13 +119,11 @@ class ExitFlush(object):
             successor._intake.add(*fields)
         successor._sender.schedule()
 
-    def _receipt_for(self, waiter):
-        # type: (Any) -> _Receipt
+    def _receipt_for(self, waiter: Any) -> _Receipt:
         self._moved += 1
         return self._receipts[has_only_trace_headers(waiter)]
 
-    def _move_collections(self, successor):
-        # type: (Any) -> Dict[Any, Future[int]]
+    def _move_collections(self, successor: Any) -> dict[Any, Future[int]]:
         """Return {Tally of a pending produce_many(): the Future of the successor's call for its unread messages}."""
         pending = [(tally, many) for tally, many in self._producer._collections.items() if not tally.is_over]
         return {tally: futures.keep_quiet(successor.produce_many(*many.unread)) for tally, many in pending}

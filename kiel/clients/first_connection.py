@@ -1,6 +1,8 @@
 """Retries a client's first connection, for ``connect_in_background`` and for BlockingProducer."""
 
 import random
+from collections.abc import Callable
+from typing import Any
 
 from tornado import gen
 from tornado.concurrent import Future
@@ -8,23 +10,18 @@ from tornado.concurrent import Future
 from kiel import backoff, clock, escaping, futures
 from kiel.exc import ClosedError, DeadlineError, NoBrokersError, text_of
 from kiel.stored_errors import reset_traceback
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Optional  # noqa: F401
-
-    from kiel.background_tasks import BackgroundTasks  # noqa: F401
-    from kiel.clients.client import Client  # noqa: F401
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.clients.client import Client
 
 log = escaping.logger(__name__)
 
 
-def is_outage(error):
-    # type: (Optional[BaseException]) -> bool
+def is_outage(error: BaseException | None) -> bool:
     """Whether waiting may resolve this start-up error. Any other one is permanent, and fails the pending calls."""
     return isinstance(error, (NoBrokersError, DeadlineError))
 
 
-class FirstConnection(object):
+class FirstConnection:
     """Makes one attempt at a time. ``error`` is the latest attempt's, and ``retry_at`` the end of its backoff.
 
     Attempts continue after a permanent error, as they do for a connected client: an operator may correct its cause.
@@ -34,11 +31,12 @@ class FirstConnection(object):
     :param on_attempt: called after each attempt, with its error if that is permanent, and otherwise with None
     """
 
-    def __init__(self, client, attempt, on_attempt):
-        # type: (Client, Callable[[], Future[None]], Callable[[Optional[BaseException]], None]) -> None
+    def __init__(
+        self, client: Client, attempt: Callable[[], Future[None]], on_attempt: Callable[[BaseException | None], None]
+    ) -> None:
         self.is_connected = False
         self.is_pending = False
-        self.error = None  # type: Optional[BaseException]
+        self.error: BaseException | None = None
         self.retry_at = 0.0
         self._client = client
         self._attempt = attempt
@@ -47,25 +45,21 @@ class FirstConnection(object):
         self._outcome = futures.Bell()
 
     @property
-    def permanent_error(self):
-        # type: () -> Optional[BaseException]
+    def permanent_error(self) -> BaseException | None:
         return None if is_outage(self.error) else self.error
 
-    def health(self):
-        # type: () -> Any
+    def health(self) -> Any:
         """Return the entries for the client's ``health()``."""
         return {} if self.error is None else {"connection_error": text_of(self.error)}
 
     # -- attempts
 
-    def try_if_due(self):
-        # type: () -> None
+    def try_if_due(self) -> None:
         if clock.now() >= self.retry_at and not self._client.closing:
             self._try()
 
     @gen.coroutine
-    def keep_trying(self, tasks):
-        # type: (BackgroundTasks) -> Any
+    def keep_trying(self, tasks: BackgroundTasks) -> Any:
         """Make attempts until one succeeds or the client closes."""
         self.is_pending = True
         while self.is_pending and not self._client.closing:
@@ -74,13 +68,11 @@ class FirstConnection(object):
                 yield tasks.sleep_unless_closing(self.retry_at - clock.now())
         self._outcome.ring()
 
-    def _try(self):
-        # type: () -> Future[None]
+    def _try(self) -> Future[None]:
         self.retry_at = float("inf")
-        ended = Future()  # type: Future[None]
+        ended: Future[None] = Future()
 
-        def finish(attempt):
-            # type: (Future[None]) -> None
+        def finish(attempt: Future[None]) -> None:
             try:
                 self._ended(attempt.exception())
             finally:
@@ -89,8 +81,7 @@ class FirstConnection(object):
         self._attempt().add_done_callback(finish)
         return ended
 
-    def _ended(self, error):
-        # type: (Optional[BaseException]) -> None
+    def _ended(self, error: BaseException | None) -> None:
         client = self._client
         if client.closing:
             return
@@ -112,8 +103,7 @@ class FirstConnection(object):
 
     # -- calls that need the connection
 
-    def wait(self, seconds=None):
-        # type: (Optional[float]) -> Future[bool]
+    def wait(self, seconds: float | None = None) -> Future[bool]:
         """Return a Future of True once the connection is not pending, or of False after `seconds`.
 
         It raises ClosedError, or a permanent error. That waits for the next attempt or the timeout, so a loop that
@@ -121,11 +111,10 @@ class FirstConnection(object):
         """
         if not self.is_pending:
             return futures.resolved(True)
-        waiter = futures.keep_quiet(Future())  # type: Future[bool]
+        waiter: Future[bool] = futures.keep_quiet(Future())
         woken = self._outcome.wait(0 if self._client.closing else seconds)
 
-        def finish(_):
-            # type: (object) -> None
+        def finish(_: object) -> None:
             if self._client.closing:
                 futures.reject(waiter, ClosedError("this %s is closed" % type(self._client).__name__))
             elif self.permanent_error is not None:
@@ -138,8 +127,7 @@ class FirstConnection(object):
         return waiter
 
     @gen.coroutine
-    def require(self):
-        # type: () -> Any
+    def require(self) -> Any:
         """Like ``wait``, but raise DeadlineError after `api_timeout_ms`."""
         timeout_ms = self._client.api_timeout_ms
         if not (yield self.wait(timeout_ms / 1000.0)):

@@ -1,8 +1,6 @@
 from asyncio import Future
 from collections.abc import Callable, Iterable
-from typing import Any, Literal
-
-from typing_extensions import Unpack
+from typing import Any, Literal, Unpack
 
 from kiel.clients.argument_types import Brokers, ClientSettings, Headers, Serializer, Time
 from kiel.clients.client import Client

@@ -1,8 +1,6 @@
 """The value of a tombstone is None, whatever the deserializer returns."""
 
-from typing import Any, Generic, NamedTuple
-
-from typing_extensions import TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 _V = TypeVar("_V", default=Any)
 _K = TypeVar("_K", default=bytes)

@@ -1,6 +1,8 @@
 """``subscribe()`` and ``unsubscribe()``, for every consumer that has a Subscription."""
 
 import copy
+from collections.abc import Callable
+from typing import Any
 
 from tornado import gen
 
@@ -8,25 +10,20 @@ from kiel import escaping, futures
 from kiel.clients.serde_arguments import missing_entry
 from kiel.coordination.subscription import check_name, parse
 from kiel.exc import ClosedError, ConfigurationError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Set  # noqa: F401
-
-    from kiel.background_tasks import BackgroundTasks  # noqa: F401
-    from kiel.coordination.members.member_interface import Member  # noqa: F401
-    from kiel.coordination.subscription import Subscription  # noqa: F401
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.coordination.members.member_interface import Member
+lazy from kiel.coordination.subscription import Subscription
 
 log = escaping.logger(__name__)
 
 DEPARTURE_CHECK_SECONDS = 0.02
 
 
-class Subscriber(object):
+class Subscriber:
     """A mixin for a Client, which must have a ``_subscription``."""
 
     @futures.public_coroutine
-    def subscribe(self, topics):
-        # type: (Any) -> None
+    def subscribe(self, topics: Any) -> None:
         """Replace the subscription with a list of topics or, except in a share group, a compiled regular expression.
 
         It takes effect immediately, and waits for nothing; await ``wait_until_ready()`` for the new partitions. No more
@@ -39,8 +36,7 @@ class Subscriber(object):
         self._subscribe(topics)
 
     @futures.public_coroutine
-    def unsubscribe(self):
-        # type: (Any) -> Any
+    def unsubscribe(self: Any) -> Any:
         """Remove all topics. A group member commits and leaves its group, and ``subscribe`` makes it join again.
 
         The call waits for that, except in a handler or a rebalance callback. A GroupedConsumer releases its
@@ -50,8 +46,7 @@ class Subscriber(object):
             self._replace(None)
             yield self._departure()
 
-    def _subscribe(self, topics):
-        # type: (Any, Any) -> None
+    def _subscribe(self: Any, topics: Any) -> None:
         if not self._may_change():
             return
         if topics is None or (isinstance(topics, (list, tuple, set, frozenset)) and not topics):
@@ -65,57 +60,50 @@ class Subscriber(object):
             self._check_deserializers(topic)
         self._replace(topics)
 
-    def _check_deserializers(self, topic):
-        # type: (Any, str) -> None
+    def _check_deserializers(self: Any, topic: str) -> None:
         """This only warns, because the application may still add the entry before the topic's first record."""
         error = missing_entry(self, topic)
         if error is not None:
             log.warning("subscribe(): %s", error)
 
-    def _replace(self, topics):
-        # type: (Any, Any) -> None
+    def _replace(self: Any, topics: Any) -> None:
         subscription = self._subscription
         before = copy.copy(subscription)
         subscription.replace(topics)
 
-        def is_kept(topic):
-            # type: (str) -> bool
+        def is_kept(topic: str) -> bool:
             return bool(subscription.covers(topic) or not before.covers(topic))
 
         if not subscription.on_change:
             self._stop_before_connection(is_kept, {topic for topic in before.topics if not is_kept(topic)})
 
-    def _stop_before_connection(self, is_kept, removed):
-        # type: (Any, Callable[[str], bool], Set[str]) -> None
+    def _stop_before_connection(self: Any, is_kept: Callable[[str], bool], removed: set[str]) -> None:
         """End the removed topics' calls and pauses. Once connected, a listener of the Subscription does that."""
         self._assignment.stop_delivering(is_kept, removed)
 
-    def _may_change(self):
-        # type: (Any) -> bool
+    def _may_change(self: Any) -> bool:
         """A handler or callback that close() waits for must not fail, so its change is ignored."""
         if self.closing and not self._is_calling_back():
             raise ClosedError("this %s is closed" % type(self).__name__)
         self._check_process()
         return not self.closing
 
-    def _is_calling_back(self):
-        # type: () -> bool
+    def _is_calling_back(self) -> bool:
         """Whether the caller may be a handler or a callback that a revocation waits for."""
         return False
 
-    def _check_topics(self, topics):
-        # type: (Any) -> None
+    def _check_topics(self, topics: Any) -> None:
         """Raise ConfigurationError if this consumer cannot subscribe to these topics."""
 
     @gen.coroutine
-    def _departure(self):
-        # type: () -> Any
+    def _departure(self) -> Any:
         """Wait until the consumer has given up its partitions, unless that would wait for the caller."""
 
 
 @gen.coroutine
-def until_departed(client, subscription, tasks, member):
-    # type: (Any, Subscription, BackgroundTasks, Callable[[], Member]) -> Any
+def until_departed(
+    client: Any, subscription: Subscription, tasks: BackgroundTasks, member: Callable[[], Member]
+) -> Any:
     """Wait until the current ``member()`` has left its group, or the client has subscribed again or is closing."""
     while subscription.is_empty and not (client.closing or member().has_departed()):
         yield tasks.sleep_unless_closing(DEPARTURE_CHECK_SECONDS)

@@ -1,7 +1,8 @@
 """What a component uses of any kind of client. Only type checkers read this module."""
 
 from asyncio import Future
-from typing import Any, Dict, Mapping, Optional, Protocol
+from collections.abc import Mapping
+from typing import Any, Protocol
 
 from tornado.ioloop import IOLoop
 
@@ -24,5 +25,5 @@ class Client(Protocol):
     def close(self, *, timeout_ms: float = ...) -> Future[None]: ...
     def check_usable(self) -> None: ...
     def send(
-        self, requests: Mapping[int, Request], timeout_ms: Optional[float] = None, lane: Optional[str] = None
-    ) -> Future[Dict[int, Any]]: ...
+        self, requests: Mapping[int, Request], timeout_ms: float | None = None, lane: str | None = None
+    ) -> Future[dict[int, Any]]: ...

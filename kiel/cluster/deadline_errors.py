@@ -6,8 +6,7 @@ from kiel.exc import DeadlineError, RequestTimeoutError, text_of
 _REMEDY = ". The call waits for a request in flight; lower request_timeout_ms to fail sooner"
 
 
-def timed_out(operation, began, cause):
-    # type: (str, float, Exception) -> DeadlineError
+def timed_out(operation: str, began: float, cause: Exception) -> DeadlineError:
     """Return a DeadlineError that states the time since `began`."""
     text = "%s timed out after %d ms, with no time left for a retry (api_timeout_ms): %s"
     text %= (operation, 1000 * (clock.now() - began), text_of(cause))

@@ -8,9 +8,6 @@ from kiel.cluster.refusal_tracker import Streak
 from kiel.exc import BrokerConnectionError, RequestTimeoutError
 from kiel.log_once import WARN_AFTER_SECONDS
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Optional, Tuple  # noqa: F401
-
 log = escaping.logger(__name__)
 
 # A restart closes a connection once. This many disconnects without a response between them have another cause.
@@ -24,25 +21,22 @@ DISCONNECTED = (
 
 class _Disconnects(Streak):
     count = 0
-    error = None  # type: Optional[BaseException]
+    error: BaseException | None = None
     has_warned = False
 
 
-class DisconnectTracker(object):
+class DisconnectTracker:
     """``streaks`` has the consecutive disconnects by API and broker id."""
 
-    def __init__(self):
-        # type: () -> None
-        self.streaks = {}  # type: Dict[Tuple[str, int], _Disconnects]
+    def __init__(self) -> None:
+        self.streaks: dict[tuple[str, int], _Disconnects] = {}
 
-    def succeeded(self, api, broker_id):
-        # type: (str, int) -> None
+    def succeeded(self, api: str, broker_id: int) -> None:
         streak = self.streaks.pop((api, broker_id), None)
         if streak is not None and streak.has_warned:
             log.info("broker %d answers %s requests again", broker_id, api)
 
-    def failed(self, api, broker_id, error, sent_at):
-        # type: (str, int, BaseException, float) -> None
+    def failed(self, api: str, broker_id: int, error: BaseException, sent_at: float) -> None:
         if api not in ("fetch", "produce") or isinstance(error, RequestTimeoutError):
             return
         if not isinstance(error, BrokerConnectionError) or error.stage not in ("read", "write"):

@@ -9,21 +9,18 @@ and its logs end early. Only another broker, the witness, can expose it. A check
 """
 
 import random
+from collections.abc import Callable
+from typing import Any
 
 from tornado import gen, ioloop
+lazy from tornado.concurrent import Future
 
 from kiel import clock, escaping, futures
 from kiel.cluster.connection_pool import WITNESS_LANE
 from kiel.exc import KielError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, List, Optional, Set  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.cluster.connection_pool import ConnectionPool, Lane  # noqa: F401
-    from kiel.cluster.topic_metadata import TopicMetadataCache  # noqa: F401
-    from kiel.protocol.metadata import MetadataResponseBroker  # noqa: F401
+lazy from kiel.cluster.connection_pool import ConnectionPool, Lane
+lazy from kiel.cluster.topic_metadata import TopicMetadataCache
+lazy from kiel.protocol.metadata import MetadataResponseBroker
 
 log = escaping.logger(__name__)
 
@@ -44,7 +41,7 @@ WITNESS_PATIENCE = 0.5
 CONFIRM_SECONDS = 3.0
 
 
-class IsolationDetector(object):
+class IsolationDetector:
     """``running`` is {witness: Future of its check}. A witness is not asked again until it has responded.
     ``confirmations`` has the Futures of the requests of ``confirm_leader``.
 
@@ -55,38 +52,34 @@ class IsolationDetector(object):
 
     def __init__(
         self,
-        pool,  # type: ConnectionPool
-        topics,  # type: TopicMetadataCache
-        list_brokers,  # type: Callable[[int, List[str], Lane], Future[List[MetadataResponseBroker]]]
-        learn_successors,  # type: Callable[[int, List[str], Lane], Future[None]]
-        fewest_topics,  # type: Callable[[int], Optional[List[str]]]
-    ):
-        # type: (...) -> None
-        self.running = {}  # type: Dict[int, Future[None]]
-        self.confirmations = set()  # type: Set[Future[Any]]
+        pool: ConnectionPool,
+        topics: TopicMetadataCache,
+        list_brokers: Callable[[int, list[str], Lane], Future[list[MetadataResponseBroker]]],
+        learn_successors: Callable[[int, list[str], Lane], Future[None]],
+        fewest_topics: Callable[[int], list[str] | None],
+    ) -> None:
+        self.running: dict[int, Future[None]] = {}
+        self.confirmations: set[Future[Any]] = set()
         self._pool = pool
         self._topics = topics
         self._list_brokers = list_brokers
         self._learn_successors = learn_successors
         self._fewest_topics = fewest_topics
-        self._suspects = set()  # type: Set[int]  # since the last check
-        self._asked_at = {}  # type: Dict[int, float]
+        self._suspects: set[int] = set()  # since the last check
+        self._asked_at: dict[int, float] = {}
         self._next_check_at = float("-inf")
 
-    def note_empty_fetch(self, broker_id, quiet_since):
-        # type: (int, float) -> None
+    def note_empty_fetch(self, broker_id: int, quiet_since: float) -> None:
         """The broker has returned no records since `quiet_since`. One check covers all brokers but its witness."""
         if clock.now() >= quiet_since + QUIET_SECONDS:
             self._suspect(broker_id, QUIET_SECONDS, self._check_broker_list)
 
-    def note_failed_write(self, broker_id):
-        # type: (int) -> None
+    def note_failed_write(self, broker_id: int) -> None:
         """The broker has failed a write, although it does not deny being the leader."""
         self._suspect(broker_id, FAILED_WRITES_SECONDS, self._check_leaders)
 
     @gen.coroutine
-    def confirm_leader(self, broker_id, topics):
-        # type: (Optional[int], List[str]) -> Any
+    def confirm_leader(self, broker_id: int | None, topics: list[str]) -> Any:
         """Apply any successors that a witness names, before the caller relies on where the broker's logs end.
 
         Returns whether a witness has responded.
@@ -105,16 +98,14 @@ class IsolationDetector(object):
             witness = None
         return witness is not None
 
-    def _start_confirmation(self, witness, topics):
-        # type: (int, List[str]) -> Future[Any]
-        confirming = self._confirm(witness, topics)  # type: Future[Any]
+    def _start_confirmation(self, witness: int, topics: list[str]) -> Future[Any]:
+        confirming: Future[Any] = self._confirm(witness, topics)
         self.confirmations.add(confirming)
         confirming.add_done_callback(self.confirmations.discard)
         return confirming
 
     @gen.coroutine
-    def _confirm(self, witness, topics):
-        # type: (int, List[str]) -> Any
+    def _confirm(self, witness: int, topics: list[str]) -> Any:
         """Return (`witness`, None or its error)."""
         shared = self._pool.connected(witness)
         # The caller waits, so this request must not follow a long poll.
@@ -126,8 +117,7 @@ class IsolationDetector(object):
             return (witness, error)
         return (witness, None)
 
-    def _suspect(self, broker_id, interval, check):
-        # type: (int, float, Callable[[int], Future[None]]) -> None
+    def _suspect(self, broker_id: int, interval: float, check: Callable[[int], Future[None]]) -> None:
         self._suspects.add(broker_id)
         now = clock.now()
         if now < self._next_check_at:
@@ -141,8 +131,7 @@ class IsolationDetector(object):
             # Nobody awaits the check, so the event loop logs an unexpected error.
             ioloop.IOLoop.current().add_future(self.running[witness], lambda ended: ended.result())
 
-    def _choose_witness(self):
-        # type: () -> Optional[int]
+    def _choose_witness(self) -> int | None:
         """The connected brokers take turns, because the witness may be the isolated one."""
         self.running = {witness: check for witness, check in self.running.items() if not check.done()}
         candidates = [each for each in self._pool if each not in self.running and self._suspects != {each}]
@@ -155,22 +144,19 @@ class IsolationDetector(object):
         random.shuffle(candidates)
         return min(candidates, key=lambda each: self._asked_at.get(each, float("-inf")))
 
-    def _lane(self, witness):
-        # type: (int) -> Lane
+    def _lane(self, witness: int) -> Lane:
         """Every idle consumer checks, so it shares a connection if it can. A long poll may delay the response."""
         return WITNESS_LANE if self._pool.connected(witness) is None else None
 
     @gen.coroutine
-    def _run(self, check, witness):
-        # type: (Callable[[int], Future[None]], int) -> Any
+    def _run(self, check: Callable[[int], Future[None]], witness: int) -> Any:
         try:
             yield check(witness)
         except KielError as error:
             log.debug("cannot get the broker list from broker %d: %s", witness, error)
 
     @gen.coroutine
-    def _check_broker_list(self, witness):
-        # type: (int) -> Any
+    def _check_broker_list(self, witness: int) -> Any:
         """Request no partitions unless the broker list has changed, because a healthy cluster gets this request too."""
         fewest = self._fewest_topics(witness)
         if fewest is None:
@@ -188,8 +174,7 @@ class IsolationDetector(object):
             yield self._check_leaders(witness)
 
     @gen.coroutine
-    def _check_leaders(self, witness):
-        # type: (int) -> Any
+    def _check_leaders(self, witness: int) -> Any:
         if not self._topics.known:
             return
         connected = self._connected_brokers()
@@ -201,6 +186,5 @@ class IsolationDetector(object):
             for lane in self._pool.lanes(each):
                 self._pool.disconnect_if_idle(each, lane)
 
-    def _connected_brokers(self):
-        # type: () -> Set[int]
+    def _connected_brokers(self) -> set[int]:
         return {each for each in self._pool if self._pool.lanes(each)}

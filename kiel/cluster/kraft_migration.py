@@ -5,12 +5,8 @@ from kiel.exc import BrokerError, UnsupportedVersionError
 from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.list_offsets import OffsetRequest
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Optional  # noqa: F401
-
-    from kiel.connection import Connection  # noqa: F401
-    from kiel.exc import KielError  # noqa: F401
+lazy from kiel.connection import Connection
+lazy from kiel.exc import KielError
 
 log = escaping.logger(__name__)
 
@@ -37,14 +33,12 @@ _AFTER = (
 )
 
 
-def is_zookeeper_mode(connection):
-    # type: (Connection) -> bool
+def is_zookeeper_mode(connection: Connection) -> bool:
     """Whether the broker is known to use ZooKeeper. Many that do not still advertise version 0 of the offset APIs."""
     return connection.is_old or LEADER_AND_ISR in connection.versions
 
 
-def explain(error, group):
-    # type: (KielError, str) -> KielError
+def explain(error: KielError, group: str) -> KielError:
     """Add the remedy to the error of a request for offsets in ZooKeeper, if the broker cannot store them there.
 
     Kafka 4 lacks version 0 of the offset APIs. Kafka 3 in KRaft mode advertises it, and then refuses it.
@@ -57,15 +51,13 @@ def explain(error, group):
     return error
 
 
-class MigrationWarning(object):
+class MigrationWarning:
     """Warns once per group on Kafka 3 in ZooKeeper mode, from where the next step is the migration."""
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         self._log_once = LogOnce(log)
 
-    def check(self, connection, group):
-        # type: (Optional[Connection], str) -> None
+    def check(self, connection: Connection | None, group: str) -> None:
         """The client keeps the group's offsets in ZooKeeper, through this connection's broker."""
         if connection is None or not is_zookeeper_mode(connection):
             return

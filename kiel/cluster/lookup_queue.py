@@ -1,15 +1,15 @@
 """Combines concurrent topic lookups into shared Metadata requests."""
 
+from collections.abc import Callable
+from typing import Any
+
 from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import clock, futures
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, List  # noqa: F401
 
-
-class LookupQueue(object):
+class LookupQueue:
     """Keeps one request in flight. The topics that are added meanwhile share the next one.
 
     :param request: requests the metadata of a list of topics, and returns a Future
@@ -19,23 +19,22 @@ class LookupQueue(object):
     ``running`` is a Future that resolves when the queue is empty.
     """
 
-    def __init__(self, request, interval, sleep):
-        # type: (Callable[[List[str]], Future[Any]], float, Callable[[float], Future[Any]]) -> None
+    def __init__(
+        self, request: Callable[[list[str]], Future[Any]], interval: float, sleep: Callable[[float], Future[Any]]
+    ) -> None:
         self._request = request
         self._interval = interval
         self._sleep = sleep
         # {topic: Future of its lookup}
-        self._queued = {}  # type: Dict[str, Future[None]]
-        self._in_flight = {}  # type: Dict[str, Future[None]]
+        self._queued: dict[str, Future[None]] = {}
+        self._in_flight: dict[str, Future[None]] = {}
         self._next_request_at = 0.0
         self.running = futures.resolved(None)
 
-    def __contains__(self, name):
-        # type: (str) -> bool
+    def __contains__(self, name: str) -> bool:
         return name in self._queued or name in self._in_flight
 
-    def add(self, name):
-        # type: (str) -> Future[None]
+    def add(self, name: str) -> Future[None]:
         """Return a Future that resolves after the next response about the topic, or raises the request's error."""
         if name in self._in_flight:
             return self._in_flight[name]
@@ -46,8 +45,7 @@ class LookupQueue(object):
         return self._queued[name]
 
     @gen.coroutine
-    def _run(self):
-        # type: () -> Any
+    def _run(self) -> Any:
         while self._queued:
             pause = self._next_request_at - clock.now()
             # Even without a pause, the lookups of one event-loop iteration share a request.
@@ -64,8 +62,7 @@ class LookupQueue(object):
                 for lookup in self._take_in_flight():
                     futures.resolve(lookup, None)
 
-    def _take_in_flight(self):
-        # type: () -> List[Future[None]]
+    def _take_in_flight(self) -> list[Future[None]]:
         # On Python 2.7, resolving a Future may run a callback that adds the topic again.
         lookups = list(self._in_flight.values())
         self._in_flight = {}

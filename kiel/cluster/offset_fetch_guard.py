@@ -13,19 +13,17 @@ The broker knows no topics yet    every version         Kafka 0.8.2
 In the last case, later brokers return NOT_COORDINATOR, which every reader retries. kiel substitutes that error.
 """
 
+from typing import Any
+
 from tornado import gen
 
 from kiel import futures
 from kiel.protocol import errors, releases
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional  # noqa: F401
-
-    from kiel.cluster.cluster import Cluster  # noqa: F401
-    from kiel.connection import Connection  # noqa: F401
-    from kiel.protocol.offset_fetch import OffsetFetchResponse  # noqa: F401
-    from kiel.protocol.schema import Request  # noqa: F401
+lazy from kiel.cluster.cluster import Cluster
+lazy from kiel.connection import Connection
+lazy from kiel.protocol.offset_fetch import OffsetFetchResponse
+lazy from kiel.protocol.schema import Request
 
 API = "offset_fetch"
 
@@ -33,16 +31,14 @@ _UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
 _NOT_COORDINATOR = errors.named("NOT_COORDINATOR").code
 
 
-def applies(connection, request):
-    # type: (Connection, Request) -> bool
+def applies(connection: Connection, request: Request) -> bool:
     """Whether the response to this request could hide committed offsets."""
     if request.api != API or connection.has_shown_topics:
         return False
     return request.last_version() == 0 or connection.versions == releases.KAFKA_0_8_2
 
 
-def send(cluster, connection, request, timeout_ms=None):
-    # type: (Cluster, Connection, Request, Optional[float]) -> Any
+def send(cluster: Cluster, connection: Connection, request: Request, timeout_ms: float | None = None) -> Any:
     """Like ``connection.send``, for a request that may be an OffsetFetch."""
     if applies(connection, request):
         return _send_after_metadata(cluster, connection, request, timeout_ms)
@@ -50,8 +46,7 @@ def send(cluster, connection, request, timeout_ms=None):
 
 
 @gen.coroutine
-def _send_after_metadata(cluster, connection, request, timeout_ms):
-    # type: (Cluster, Connection, Request, Optional[float]) -> Any
+def _send_after_metadata(cluster: Cluster, connection: Connection, request: Request, timeout_ms: float | None) -> Any:
     """A broker handles a connection's requests in order. It could finish starting before a later Metadata request."""
     groups = request.groups or [request]
     topics = [MetadataRequestTopic(name=topic.name) for group in groups for topic in group.topics or ()]
@@ -69,8 +64,7 @@ def _send_after_metadata(cluster, connection, request, timeout_ms):
     return response
 
 
-def _mark_retriable(response):
-    # type: (OffsetFetchResponse) -> None
+def _mark_retriable(response: OffsetFetchResponse) -> None:
     for topic in response.topics:
         for partition in topic.partitions:
             if partition.error_code == _UNKNOWN:

@@ -5,8 +5,7 @@ Admin's change to the controller, or writes it to ZooKeeper, and neither rejects
 listed here counts as such an unfenced request, including one that the application has declared.
 """
 
-if False:  # Python 2.7 has no typing module.
-    from kiel.connection import Connection  # noqa: F401
+lazy from kiel.connection import Connection
 
 _READ_ONLY_PREFIXES = ("describe_", "list_")
 
@@ -43,13 +42,11 @@ _FENCED = {
 }
 
 
-def has_unfenced_request(connection):
-    # type: (Connection) -> bool
+def has_unfenced_request(connection: Connection) -> bool:
     return not all(_may_abandon(str(each.request.api), each.version) for each in connection.in_flight)
 
 
-def _may_abandon(api, version):
-    # type: (str, int) -> bool
+def _may_abandon(api: str, version: int) -> bool:
     if api == "offset_commit":
         # Version 0 writes to ZooKeeper.
         return version > 0

@@ -1,16 +1,14 @@
 """Detects brokers that owe a response and send nothing. A dead host resets no connection, so this is its only sign."""
 
+from collections.abc import Callable
+
 from tornado import ioloop
 
 from kiel import clock, escaping
 from kiel.connection.pending_requests import NEVER
 from kiel.log_once import WARN_AFTER_SECONDS
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Dict, List, Tuple  # noqa: F401
-
-    from kiel.connection import Connection  # noqa: F401
-    from kiel.protocol.schema import Request  # noqa: F401
+lazy from kiel.connection import Connection
+lazy from kiel.protocol.schema import Request
 
 log = escaping.logger(__name__)
 
@@ -30,7 +28,7 @@ READ_SECONDS = 0.05
 RECOVERED_SECONDS = 15.0
 
 
-class SilenceMonitor(object):
+class SilenceMonitor:
     """Calls each of ``on_silence`` with {broker id: silent Connection}, and warns of a long silence.
 
     One timer serves all requests of a client, and it stops while none is in flight.
@@ -38,27 +36,23 @@ class SilenceMonitor(object):
     :param connections: returns [(broker id, Connection)], including those that are still opening
     """
 
-    def __init__(self, connections):
-        # type: (Callable[[], List[Tuple[int, Connection]]]) -> None
-        self.on_silence = []  # type: List[Callable[[Dict[int, Connection]], None]]
+    def __init__(self, connections: Callable[[], list[tuple[int, Connection]]]) -> None:
+        self.on_silence: list[Callable[[dict[int, Connection]], None]] = []
         self._connections = connections
         self._check_alarm = clock.Alarm(ioloop.IOLoop.current(), self._check)
         self._report_alarm = clock.Alarm(ioloop.IOLoop.current(), self._report)
         self._checked_at = 0.0
-        self._warned = {}  # type: Dict[int, float]  # {broker id: when it was last silent}
+        self._warned: dict[int, float] = {}  # {broker id: when it was last silent}
 
-    def start(self):
-        # type: () -> None
+    def start(self) -> None:
         """Start the timer, because there is a new connection."""
         self._check_alarm.set_by(clock.now() + SILENT_SECONDS)
 
-    def stop(self):
-        # type: () -> None
+    def stop(self) -> None:
         self._check_alarm.stop()
         self._report_alarm.stop()
 
-    def _request_sent(self, connection, request):
-        # type: (Connection, Request) -> None
+    def _request_sent(self, connection: Connection, request: Request) -> None:
         wait = getattr(request, "max_wait_ms", 0) / 1000.0
         now = clock.now()
         may_check = now >= self._checked_at + SILENT_SECONDS and not self._report_alarm.is_set
@@ -71,8 +65,7 @@ class SilenceMonitor(object):
             # No later request can need an earlier check.
             connection.on_request = None
 
-    def _check(self):
-        # type: () -> None
+    def _check(self) -> None:
         now = clock.now()
         self._checked_at = now
         due_at = NEVER
@@ -88,13 +81,11 @@ class SilenceMonitor(object):
         elif due_at < NEVER:
             self._check_alarm.set(due_at + SILENT_SECONDS + SLACK_SECONDS)
 
-    def _silent_for(self, seconds):
-        # type: (float) -> Dict[int, Connection]
+    def _silent_for(self, seconds: float) -> dict[int, Connection]:
         limit = self._checked_at - seconds
         return {broker_id: each for broker_id, each in self._connections() if each.response_due_at <= limit}
 
-    def _report(self):
-        # type: () -> None
+    def _report(self) -> None:
         silent = self._silent_for(SILENT_SECONDS)
         if clock.now() > self._checked_at + SILENT_SECONDS:
             # The event loop is busy, and opening a connection takes it several iterations.
@@ -104,8 +95,7 @@ class SilenceMonitor(object):
             for callback in self.on_silence:
                 callback(silent)
 
-    def _warn(self, silent):
-        # type: (Dict[int, Connection]) -> None
+    def _warn(self, silent: dict[int, Connection]) -> None:
         """Name all silent brokers in one warning: with acks=all, a dead follower also delays the other leaders."""
         now = self._checked_at
         for broker_id, silent_at in list(self._warned.items()):

@@ -1,11 +1,10 @@
 """Reports the time for which brokers throttle a client that exceeds a quota."""
 
+from typing import Any
+
 from kiel import clock, escaping
 from kiel.connection.pending_requests import MAX_THROTTLE_SECONDS
 from kiel.log_once import WARN_AFTER_SECONDS
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict  # noqa: F401
 
 log = escaping.logger(__name__)
 
@@ -23,26 +22,23 @@ _QUOTAS = {
 }
 
 
-class _Streak(object):
+class _Streak:
     """One broker's throttle time since its last pause of ENDED_SECONDS."""
 
-    def __init__(self, now):
-        # type: (float) -> None
+    def __init__(self, now: float) -> None:
         self.seconds = 0.0
         self.ends_at = now
 
 
-class ThrottleTracker(object):
+class ThrottleTracker:
     """``seconds`` is the client's total throttle time, summed over brokers."""
 
-    def __init__(self, client_id):
-        # type: (str) -> None
+    def __init__(self, client_id: str) -> None:
         self.seconds = 0.0
         self._client_id = client_id
-        self._streaks = {}  # type: Dict[int, _Streak]
+        self._streaks: dict[int, _Streak] = {}
 
-    def observe(self, broker_id, api, throttle_ms):
-        # type: (int, str, int) -> None
+    def observe(self, broker_id: int, api: str, throttle_ms: int) -> None:
         """Apply a response's positive ``throttle_time_ms``."""
         was_reported = bool(self.health())
         now = clock.now()
@@ -64,8 +60,7 @@ class ThrottleTracker(object):
                 _QUOTAS.get(api, "request_percentage"),
             )
 
-    def health(self):
-        # type: () -> Dict[str, Any]
+    def health(self) -> dict[str, Any]:
         """Return the entries for the client's ``health()``."""
         now = clock.now()
         throttled = {}

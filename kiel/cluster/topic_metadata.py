@@ -1,22 +1,19 @@
 """Caches topic metadata, and rejects stale metadata from lagging brokers."""
 
 import collections
+from collections.abc import Callable, Container, Iterator
 
 from kiel import clock
 from kiel.exc import UnknownTopicError
 from kiel.protocol import errors
 from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.primitives import NO_UUID
+lazy from kiel.exc import BrokerError
+lazy from kiel.protocol.leaders import LeaderIdAndEpoch
+lazy from kiel.protocol.metadata import MetadataResponse, MetadataResponsePartition, MetadataResponseTopic
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Container, Dict, FrozenSet, Iterator, List, Optional, Set, Tuple, Union  # noqa: F401
-
-    from kiel.exc import BrokerError  # noqa: F401
-    from kiel.protocol.leaders import LeaderIdAndEpoch  # noqa: F401
-    from kiel.protocol.metadata import MetadataResponse, MetadataResponsePartition, MetadataResponseTopic  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
-
-    Claim = Union[str, bytes]
+type Claim = str | bytes
 
 # Before this Metadata version (Kafka 2.4), leader epochs may be stale during a reassignment (KAFKA-9212).
 RELIABLE_EPOCHS = 9
@@ -38,7 +35,7 @@ _NO_LEADER = errors.named("LEADER_NOT_AVAILABLE").code
 _UNKNOWN_AFTER_OUTAGE = "the broker does not know the topic; it is still starting, or the topic was deleted"
 
 
-class TopicMetadataCache(object):
+class TopicMetadataCache:
     """``known`` is {topic: {partition: Partition}}, and ``errors`` is {topic: error in the latest response}.
 
     ``ids`` is {topic: last reported id}, which detects a recreated topic. ``current_ids`` holds the ids from the latest
@@ -51,37 +48,33 @@ class TopicMetadataCache(object):
     MAX_LAG_SECONDS. The broker of a single-broker cluster is trusted immediately.
     """
 
-    def __init__(self):
-        # type: () -> None
-        self.known = {}  # type: Dict[str, Dict[int, Partition]]
-        self.errors = {}  # type: Dict[str, BrokerError]
-        self.ids = {}  # type: Dict[str, bytes]
-        self.current_ids = {}  # type: Dict[str, bytes]
-        self.names = {}  # type: Dict[bytes, str]
+    def __init__(self) -> None:
+        self.known: dict[str, dict[int, Partition]] = {}
+        self.errors: dict[str, BrokerError] = {}
+        self.ids: dict[str, bytes] = {}
+        self.current_ids: dict[str, bytes] = {}
+        self.names: dict[bytes, str] = {}
         # The last known partitions, even of a topic that a broker no longer reports.
-        self._latest = {}  # type: Dict[str, Dict[int, Partition]]
-        self._replaced = {}  # type: Dict[str, Set[bytes]]  # {topic: previous ids}
+        self._latest: dict[str, dict[int, Partition]] = {}
+        self._replaced: dict[str, set[bytes]] = {}  # {topic: previous ids}
         # {topic: (claim that contradicts the cache, brokers that report it, time of the first report)}
-        self._claims = {}  # type: Dict[str, Tuple[Claim, FrozenSet[str], float]]
-        self._recreated = set()  # type: Set[str]
+        self._claims: dict[str, tuple[Claim, frozenset[str], float]] = {}
+        self._recreated: set[str] = set()
 
-    def forget(self, name):
-        # type: (str) -> None
+    def forget(self, name: str) -> None:
         self.names.pop(self.ids.get(name, NO_UUID), None)
         for each in (self.known, self.errors, self.ids, self.current_ids, self._latest, self._replaced, self._claims):
             each.pop(name, None)
         self._recreated.discard(name)
 
-    def reset_cache(self):
-        # type: () -> None
+    def reset_cache(self) -> None:
         """Accept the next metadata unconditionally, because it may come from a different cluster."""
         self.known.clear()
         self._latest.clear()
         self._replaced.clear()
         self._claims.clear()
 
-    def take(self, topic, version, source, is_alone):
-        # type: (MetadataResponseTopic, int, str, bool) -> None
+    def take(self, topic: MetadataResponseTopic, version: int, source: str, is_alone: bool) -> None:
         """Merge a MetadataResponseTopic of `version` from broker `source`. `is_alone` means it is the only broker."""
         name = topic.name
         if topic.error_code:
@@ -120,8 +113,7 @@ class TopicMetadataCache(object):
         self.known[name] = reported
         self._latest[name] = reported
 
-    def keep_leaders(self, response):
-        # type: (MetadataResponse) -> Iterator[None]
+    def keep_leaders(self, response: MetadataResponse) -> Iterator[None]:
         """Replace the leaderless partitions of a prepared response with the cached ones, in short steps."""
         for topic in response.topics:
             if not self.has_same_id(topic):
@@ -135,20 +127,17 @@ class TopicMetadataCache(object):
                     yield
             yield
 
-    def has_same_id(self, topic):
-        # type: (MetadataResponseTopic) -> bool
+    def has_same_id(self, topic: MetadataResponseTopic) -> bool:
         """Whether the topic exists both in a response and in the cache, with the same id or both without one."""
         return not topic.error_code and topic.name in self.known and topic.topic_id == self.current_ids[topic.name]
 
-    def take_recreated(self):
-        # type: () -> Set[str]
+    def take_recreated(self) -> set[str]:
         """Return the topics whose id has changed since the last call."""
         recreated = self._recreated
         self._recreated = set()
         return recreated
 
-    def miss(self, name, may_be_starting=False):
-        # type: (str, bool) -> None
+    def miss(self, name: str, may_be_starting: bool = False) -> None:
         """Record that a broker does not know the topic. If it `may_be_starting`, the topic only loses its leaders."""
         about = "topic %s" % name
         if not (may_be_starting and name in self.known):
@@ -158,37 +147,31 @@ class TopicMetadataCache(object):
             self.known[name] = {number: each._replace(leader=None) for number, each in self.known[name].items()}
             self._allow_recreation(name)
 
-    def is_missing(self, name):
-        # type: (str) -> bool
+    def is_missing(self, name: str) -> bool:
         """Whether the latest response did not know the topic, even if that broker may have been starting."""
         error = self.errors.get(name)
         return error is not None and (isinstance(error, UnknownTopicError) or error.text == _UNKNOWN_AFTER_OUTAGE)
 
-    def is_unavailable(self, name):
-        # type: (str) -> bool
+    def is_unavailable(self, name: str) -> bool:
         """Whether the latest response knew the topic, but had a retriable error for it."""
         return name in self.errors and self.errors[name].retriable and not self.is_missing(name)
 
-    def are_complete(self, name):
-        # type: (str) -> bool
+    def are_complete(self, name: str) -> bool:
         """Whether the cached partition list is complete. This requires a topic id, which exposes stale brokers."""
         return self.current_ids.get(name, NO_UUID) != NO_UUID
 
-    def _record_error(self, name, error):
-        # type: (str, BrokerError) -> None
+    def _record_error(self, name: str, error: BrokerError) -> None:
         self.errors[name] = error
         if isinstance(error, UnknownTopicError) or not error.retriable:
             self.known.pop(name, None)
             self._allow_recreation(name)
 
-    def _allow_recreation(self, name):
-        # type: (str) -> None
+    def _allow_recreation(self, name: str) -> None:
         """Without an id, a topic that reappears may be a different one."""
         if name not in self.ids:
             self._latest.pop(name, None)
 
-    def _is_confirmed(self, name, claim, source, is_alone, seconds=0):
-        # type: (str, Claim, str, bool, float) -> bool
+    def _is_confirmed(self, name: str, claim: Claim, source: str, is_alone: bool, seconds: float = 0) -> bool:
         """Record a claim. Return whether two brokers agree and it has lasted `seconds`, or `source` is the only one."""
         now = clock.now()
         known, by, since = self._claims.get(name, (None, frozenset(), now))
@@ -202,8 +185,7 @@ class TopicMetadataCache(object):
         self._claims[name] = claim, by, since
         return False
 
-    def follow(self, leaders, brokers):
-        # type: (Dict[TP, LeaderIdAndEpoch], Container[int]) -> bool
+    def follow(self, leaders: dict[TP, LeaderIdAndEpoch], brokers: Container[int]) -> bool:
         """Apply the newer of {(topic, partition): struct with leader_id and leader_epoch}; return whether any was."""
         followed = False
         for (name, partition), hint in leaders.items():
@@ -213,20 +195,17 @@ class TopicMetadataCache(object):
                 followed = True
         return followed
 
-    def leaders(self):
-        # type: () -> Set[Optional[int]]
+    def leaders(self) -> set[int | None]:
         """Return the ids of all brokers that lead a partition."""
         return {each.leader for partitions in self.known.values() for each in partitions.values()}
 
-    def led_by(self, broker_ids):
-        # type: (Container[Optional[int]]) -> List[str]
+    def led_by(self, broker_ids: Container[int | None]) -> list[str]:
         """Return the topics in which one of these brokers leads a partition."""
         known = self.known
         return sorted(name for name in known if any(each.leader in broker_ids for each in known[name].values()))
 
 
-def read_partitions(response, is_followed):
-    # type: (MetadataResponse, Callable[[MetadataResponseTopic], bool]) -> Iterator[None]
+def read_partitions(response: MetadataResponse, is_followed: Callable[[MetadataResponseTopic], bool]) -> Iterator[None]:
     """Prepare a MetadataResponse for `take`, in short steps: a topic may have thousands of partitions."""
     for topic in response.topics:
         if is_followed(topic):
@@ -235,8 +214,7 @@ def read_partitions(response, is_followed):
             topic.reported = reported
 
 
-def _read_partitions(topic, version):
-    # type: (MetadataResponseTopic, int) -> Iterator[Optional[Dict[int, Partition]]]
+def _read_partitions(topic: MetadataResponseTopic, version: int) -> Iterator[dict[int, Partition] | None]:
     reported = {}
     for number, each in enumerate(topic.partitions, 1):
         reported[each.partition_index] = _partition(each, version >= RELIABLE_EPOCHS)
@@ -245,8 +223,7 @@ def _read_partitions(topic, version):
     yield reported
 
 
-def _partition(reported, has_epochs):
-    # type: (MetadataResponsePartition, bool) -> Partition
+def _partition(reported: MetadataResponsePartition, has_epochs: bool) -> Partition:
     return Partition(
         reported.leader_id if reported.leader_id >= 0 else None,
         reported.leader_epoch if has_epochs else -1,
@@ -255,7 +232,6 @@ def _partition(reported, has_epochs):
     )
 
 
-def _is_older(reported, known):
-    # type: (Partition, Partition) -> bool
+def _is_older(reported: Partition, known: Partition) -> bool:
     """Whether `reported` has an earlier leader epoch than `known`. A missing epoch is never older."""
     return 0 <= reported.leader_epoch < known.leader_epoch

@@ -5,12 +5,10 @@ cramjam is slower on small blocks and ignores compression levels, so an installe
 """
 
 import struct
+from collections.abc import Callable
 
 from kiel import escaping, exc, libraries
 from kiel.log_once import LogOnce
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Optional, Union  # noqa: F401
 
 log_once = LogOnce(escaping.logger(__name__))
 
@@ -20,26 +18,22 @@ CAPACITY_UNIT = 64 * 1024
 _HIGH_COMPRESSION_LEVEL = 3
 
 
-def _mode(level):
-    # type: (Optional[int]) -> str
+def _mode(level: int | None) -> str:
     return "high_compression" if level is not None and level >= _HIGH_COMPRESSION_LEVEL else "default"
 
 
-def _corrupt(block):
-    # type: (bytes) -> Exception
+def _corrupt(block: bytes) -> Exception:
     return exc.ProtocolError("lz4: corrupt block of %d bytes" % len(block))
 
 
-class CramjamBlocks(object):
-    def __init__(self):
-        # type: () -> None
+class CramjamBlocks:
+    def __init__(self) -> None:
         with libraries.required("cramjam"):
             import cramjam
         self._cramjam = cramjam
         self.has_levels = [int(part) for part in cramjam.__version__.split(".")[:2]] >= [2, 15]
 
-    def encoder(self, level):
-        # type: (Optional[int]) -> Callable[[bytes], bytes]
+    def encoder(self, level: int | None) -> Callable[[bytes], bytes]:
         """Return a function that compresses one block."""
         compress_block = self._cramjam.lz4.compress_block
         mode = _mode(level)
@@ -52,8 +46,7 @@ class CramjamBlocks(object):
             )
         return lambda data: bytes(compress_block(data, mode=mode, compression=level, store_size=False))
 
-    def decoder(self, capacity):
-        # type: (int) -> Callable[[bytes], bytes]
+    def decoder(self, capacity: int) -> Callable[[bytes], bytes]:
         """Return a function that decompresses one block. It must not be shared between threads.
 
         The function raises ProtocolError if the block is corrupt or holds more than `capacity` bytes.
@@ -66,8 +59,7 @@ class CramjamBlocks(object):
         # one. An explicit prefix is unambiguous: no valid block starts with two zero bytes.
         prefix = struct.pack("<I", capacity)
 
-        def decode(block):
-            # type: (bytes) -> bytes
+        def decode(block: bytes) -> bytes:
             try:
                 return view[: decompress_into(prefix + block, buffer)].tobytes()
             except failure:
@@ -76,28 +68,24 @@ class CramjamBlocks(object):
         return decode
 
 
-class Lz4Blocks(object):
+class Lz4Blocks:
     """Has the same methods as CramjamBlocks."""
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         with libraries.required("lz4"):
             import lz4.block
         self._block = lz4.block
 
-    def encoder(self, level):
-        # type: (Optional[int]) -> Callable[[bytes], bytes]
+    def encoder(self, level: int | None) -> Callable[[bytes], bytes]:
         compress = self._block.compress
         mode = _mode(level)
         return lambda data: compress(data, mode=mode, compression=level or 0, store_size=False)
 
-    def decoder(self, capacity):
-        # type: (int) -> Callable[[bytes], bytes]
+    def decoder(self, capacity: int) -> Callable[[bytes], bytes]:
         decompress = self._block.decompress
         failure = self._block.LZ4BlockError
 
-        def decode(block):
-            # type: (bytes) -> bytes
+        def decode(block: bytes) -> bytes:
             try:
                 return decompress(block, capacity)
             except failure:
@@ -106,11 +94,10 @@ class Lz4Blocks(object):
         return decode
 
 
-_library = None  # type: Union[None, CramjamBlocks, Lz4Blocks]
+_library: None | CramjamBlocks | Lz4Blocks = None
 
 
-def library():
-    # type: () -> Union[CramjamBlocks, Lz4Blocks]
+def library() -> CramjamBlocks | Lz4Blocks:
     """Return the best installed library, or raise MissingDependencyError."""
     global _library
     if _library is None:
@@ -118,8 +105,7 @@ def library():
     return _library
 
 
-def _choose():
-    # type: () -> Union[CramjamBlocks, Lz4Blocks]
+def _choose() -> CramjamBlocks | Lz4Blocks:
     cramjam = CramjamBlocks()
     if cramjam.has_levels:
         return cramjam

@@ -1,19 +1,18 @@
 """Maps advertised broker addresses to reachable ones, for tunnels and port-forwards."""
 
+from collections.abc import Callable
+from typing import Any
+
 from kiel import awaitable_results, settings
 from kiel.exc import BrokerConnectionError, ConfigurationError, text_of
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Optional, Tuple  # noqa: F401
-
-    AddressMap = Optional[Callable[[str], Optional[str]]]
+type AddressMap = Callable[[str], str | None] | None
 
 
-def parse(name, value):
-    # type: (str, Any) -> AddressMap
+def parse(name: str, value: Any) -> AddressMap:
     """Validate the setting `name`. Return None, or a function from "host:port" to "host:port" or None."""
     if value is None or callable(value):
-        function = value  # type: AddressMap
+        function: AddressMap = value
         return function
     if not hasattr(value, "items"):
         raise ConfigurationError(
@@ -26,8 +25,7 @@ def parse(name, value):
     return lambda address: targets.get(address.lower())
 
 
-def target(address_map, host, port):
-    # type: (AddressMap, str, int) -> Tuple[str, int]
+def target(address_map: AddressMap, host: str, port: int) -> tuple[str, int]:
     """Return the (host, port) to connect to for a broker's address."""
     if address_map is None:
         return host, port
@@ -40,8 +38,7 @@ def target(address_map, host, port):
         raise BrokerConnectionError(address, "resolve", reason, permanent=isinstance(error, ConfigurationError))
 
 
-def _address(name, text):
-    # type: (str, Any) -> Tuple[str, int]
+def _address(name: str, text: Any) -> tuple[str, int]:
     found = settings.addresses(name, settings.text(name, text))
     if len(found) > 1:
         raise ConfigurationError('%s: expected one "host:port", not a list' % name)

@@ -1,19 +1,17 @@
 """The ``proxy`` setting: tunnels to brokers through a SOCKS5 or HTTP proxy."""
 
 import re
+from collections.abc import Mapping
+from typing import Any
 
 import six
 from tornado import gen
+lazy from tornado.iostream import IOStream
 
 from kiel import http_proxy, settings
 from kiel.connection import socks5
 from kiel.exc import ConfigurationError
 from kiel.http_proxy import Proxy, ProxyError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Mapping, Optional  # noqa: F401
-
-    from tornado.iostream import IOStream  # noqa: F401
 
 # The doctor chooses its advice by this phrase.
 CANNOT_REACH_BROKER = "cannot reach the broker"
@@ -25,8 +23,7 @@ _URL = re.compile(r"(\w+)://(?!\w+://)(.+:[0-9]+/?)\Z")
 _HOST = re.compile(r"[\w.:%%-]{1,%d}\Z" % socks5.MAX_FIELD_BYTES)
 
 
-def parse(name, value):
-    # type: (str, object) -> Optional[Proxy]
+def parse(name: str, value: object) -> Proxy | None:
     """Validate the setting `name`. Errors do not quote the URL, which may contain a password."""
     if value is None or isinstance(value, Proxy):
         return value
@@ -39,28 +36,25 @@ def parse(name, value):
     return proxy
 
 
-def without_url(options):
-    # type: (Mapping[str, Any]) -> Dict[str, Any]
+def without_url(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return client settings that are safe to keep: unlike its URL, a Proxy's repr has no password."""
     return {name: parse(name, value) if name == "proxy" else value for name, value in options.items()}
 
 
 @gen.coroutine
-def open_tunnel(stream, proxy, host, port):
-    # type: (IOStream, Proxy, str, int) -> Any
+def open_tunnel(stream: IOStream, proxy: Proxy, host: str, port: int) -> Any:
     """Make `stream` lead to the broker, or raise a ProxyError that names the proxy. The caller limits the time."""
     try:
         yield _PROTOCOLS[proxy.scheme](stream, proxy, _ascii_host(host), port)
     except ProxyError as error:
         outcome = CANNOT_REACH_BROKER if error.is_about_target else "opened no tunnel"
         raise ProxyError("%s %s: %s" % (proxy.name, outcome, error), error.permanent)
-    except EnvironmentError:
+    except OSError:
         # Tornado's frames in that traceback may hold the password.
         raise ProxyError("%s sent no complete response; check its scheme and port" % proxy.name) from None
 
 
-def _ascii_host(host):
-    # type: (str) -> str
+def _ascii_host(host: str) -> str:
     """A broker chooses its advertised name, which must not be able to alter the request to the proxy."""
     try:
         encoded = six.ensure_str(six.ensure_text(host).encode("idna"))

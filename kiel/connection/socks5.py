@@ -5,18 +5,14 @@ It is written here because no maintained non-blocking SOCKS library supports Pyt
 
 import socket
 import struct
+from typing import Any
 
 from tornado import gen
 from tornado.iostream import StreamClosedError
+lazy from tornado.iostream import IOStream
 
 from kiel.http_proxy import CHECK_CREDENTIALS, ProxyError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any  # noqa: F401
-
-    from tornado.iostream import IOStream  # noqa: F401
-
-    from kiel.http_proxy import Proxy  # noqa: F401
+lazy from kiel.http_proxy import Proxy
 
 # The longest user, password or host name
 MAX_FIELD_BYTES = 255
@@ -52,8 +48,7 @@ _NOT_SOCKS5 = "the proxy's response is not SOCKS5; check its scheme and port"
 
 
 @gen.coroutine
-def open_tunnel(stream, proxy, host, port):
-    # type: (IOStream, Proxy, str, int) -> Any
+def open_tunnel(stream: IOStream, proxy: Proxy, host: str, port: int) -> Any:
     """Ask `proxy`, at the other end of `stream`, to connect to the ASCII `host`. A refusal raises ProxyError."""
     yield _authenticate(stream, proxy)
     yield stream.write(_VERSION + _CONNECT + _RESERVED + _address(host) + _PORT.pack(port))
@@ -76,8 +71,7 @@ def open_tunnel(stream, proxy, host, port):
 
 
 @gen.coroutine
-def _authenticate(stream, proxy):
-    # type: (IOStream, Proxy) -> Any
+def _authenticate(stream: IOStream, proxy: Proxy) -> Any:
     methods = _NO_AUTHENTICATION + _PASSWORD if proxy.credentials else _NO_AUTHENTICATION
     yield stream.write(_VERSION + _with_length(methods))
     method = yield _read_status(stream)
@@ -90,8 +84,7 @@ def _authenticate(stream, proxy):
 
 
 @gen.coroutine
-def _read_status(stream):
-    # type: (IOStream) -> Any
+def _read_status(stream: IOStream) -> Any:
     """Return the byte that follows a reply's version."""
     reply = yield stream.read_bytes(2)
     if not reply.startswith(_VERSION):
@@ -99,16 +92,14 @@ def _read_status(stream):
     return reply[1:]
 
 
-def _address(host):
-    # type: (str) -> bytes
+def _address(host: str) -> bytes:
     for address_type, family in (_IPV4, socket.AF_INET), (_IPV6, socket.AF_INET6):
         try:
             return address_type + socket.inet_pton(family, host)
-        except EnvironmentError:  # It is no address of this family.
+        except OSError:  # It is no address of this family.
             continue
     return _NAME + _with_length(host.encode("ascii"))
 
 
-def _with_length(field):
-    # type: (bytes) -> bytes
+def _with_length(field: bytes) -> bytes:
     return bytes([len(field)]) + field

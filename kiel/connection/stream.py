@@ -10,18 +10,16 @@ import copy
 import errno
 import ssl
 import sys
+from collections.abc import Callable
+from typing import Any
+lazy import socket
 
 from tornado import ioloop, iostream
 
 from kiel import clock
 from kiel.protocol import records
 from kiel.tls_handshake import TLSStream
-
-if False:  # Python 2.7 has no typing module.
-    import socket  # noqa: F401
-    from typing import Any, Callable, Optional, Union  # noqa: F401
-
-    from kiel.protocol.conversation import Conversation  # noqa: F401
+lazy from kiel.protocol.conversation import Conversation
 
 # A frame between these sizes gets its own buffer, which avoids copying it. A larger frame is not allocated before its
 # bytes arrive, because the announced length is untrusted.
@@ -47,18 +45,16 @@ _BULK_BYTES = 4096
 _WINDOWS_WRITE_BYTES = 128 * 1024
 
 
-class ReadBuffer(object):
+class ReadBuffer:
     """Supplies buffers for the bytes that `conversation` needs next, like ``asyncio.BufferedProtocol``."""
 
-    def __init__(self, conversation):
-        # type: (Conversation) -> None
+    def __init__(self, conversation: Conversation) -> None:
         self._conversation = conversation
         self._chunk = memoryview(bytearray(LARGE_BYTES))
         self._buffer = self._chunk
-        self._frame = None  # type: Optional[records.Blank]
+        self._frame: records.Blank | None = None
 
-    def get_buffer(self):
-        # type: () -> memoryview
+    def get_buffer(self) -> memoryview:
         """Return the buffer for the next read."""
         if self._frame is None:
             wanted = self._conversation.wanted
@@ -74,8 +70,7 @@ class ReadBuffer(object):
                 self._buffer = whole[len(begun) :]
         return self._buffer[:MAX_READ_BYTES]
 
-    def buffer_updated(self, count):
-        # type: (int) -> Optional[bytes]
+    def buffer_updated(self, count: int) -> bytes | None:
         """Return the bytes to decode after reading `count` bytes, or None while a large frame is incomplete."""
         if self._frame is None:
             data = self._buffer[:count].tobytes()
@@ -104,42 +99,39 @@ class BrokerStream(iostream.IOStream):
 
     _max_write_bytes = _WINDOWS_WRITE_BYTES if sys.platform == "win32" else sys.maxsize
 
-    def __init__(self, sock, **options):
-        # type: (socket.socket, **Any) -> None
+    def __init__(self, sock: socket.socket, **options: Any) -> None:
         # IOStream allocates a chunk for every read, but ReadBuffer supplies the buffers here.
-        super(BrokerStream, self).__init__(sock, read_chunk_size=1, **options)
+        super().__init__(sock, read_chunk_size=1, **options)
         # Calling super() for each read and write would cost an awaited produce() 0.6% more instructions.
-        self._read_socket = super(BrokerStream, self).read_from_fd
-        self._write_socket = super(BrokerStream, self).write_to_fd
+        self._read_socket = super().read_from_fd
+        self._write_socket = super().write_to_fd
         self.active_at = 0.0
         self._is_paused = True
         self._is_write_blocked = False
-        self._on_close = None  # type: Optional[Callable[[Exception], None]]
-        self._write_error = None  # type: Optional[Exception]
+        self._on_close: Callable[[Exception], None] | None = None
+        self._write_error: Exception | None = None
 
-    def start_reading(self, buffer, on_data, on_close):
-        # type: (ReadBuffer, Callable[[bytes], None], Callable[[Exception], None]) -> None
+    def start_reading(
+        self, buffer: ReadBuffer, on_data: Callable[[bytes], None], on_close: Callable[[Exception], None]
+    ) -> None:
         """Call `on_data` with the bytes that `buffer` reads, and `on_close` once with a StreamClosedError."""
         self._receive_buffer = buffer
         self._on_data = on_data
         self._on_close = on_close
         # This read stays pending until the stream closes. It keeps IOStream polling, also while a write is blocked.
-        reading = self.read_bytes(1)  # type: Any  # a Future, which Tornado declares as only an Awaitable
+        reading: Any = self.read_bytes(1)  # a Future, which Tornado declares as only an Awaitable
         reading.add_done_callback(lambda ended: self._report_close(ended.exception()))
         self.resume_reading()
 
-    def pause_reading(self):
-        # type: () -> None
+    def pause_reading(self) -> None:
         """Leave received bytes in the socket. It is still polled, so pause only while the event loop is busy anyway."""
         self._is_paused = True
 
-    def resume_reading(self):
-        # type: () -> None
+    def resume_reading(self) -> None:
         self._is_paused = False
         self._schedule_receive()
 
-    def send(self, data):
-        # type: (bytes) -> None
+    def send(self, data: bytes) -> None:
         """Like ``write``, but without a Future if the socket accepts all of `data` immediately."""
         # This saves an awaited produce() 9% of its instructions.
         unsent = memoryview(data)
@@ -153,15 +145,14 @@ class BrokerStream(iostream.IOStream):
             unsent = unsent[sent:]
         self.write(unsent)
 
-    def write_to_fd(self, data):
-        # type: (memoryview) -> int
+    def write_to_fd(self, data: memoryview) -> int:
         """Defer a write error until the remaining input is read: a response or TLS alert may explain it."""
         sent = 0
         if self._write_error is None:
             try:
                 limit = self._max_write_bytes
                 sent = self._write_socket(data[:limit] if len(data) > limit else data)
-            except EnvironmentError as error:
+            except OSError as error:
                 if not _would_block(error):
                     # The original's traceback references `data`, which would lock IOStream's write buffer.
                     self._write_error = copy.copy(error)
@@ -171,8 +162,7 @@ class BrokerStream(iostream.IOStream):
         self._is_write_blocked = not sent
         return sent
 
-    def read_from_fd(self, buf=None):
-        # type: (Union[bytearray, memoryview, None]) -> None
+    def read_from_fd(self, buf: bytearray | memoryview | None = None) -> None:
         """Deliver the available bytes, and return None so that IOStream buffers nothing.
 
         It reads once, so that a fast broker cannot block the event loop.
@@ -181,7 +171,7 @@ class BrokerStream(iostream.IOStream):
             return
         try:
             count = self._read_into(self._receive_buffer.get_buffer())
-        except EnvironmentError as error:
+        except OSError as error:
             if not _would_block(error):
                 self._close_with(error)
                 return
@@ -195,27 +185,22 @@ class BrokerStream(iostream.IOStream):
         elif count == 0 or self._write_error is not None:
             self._close_with(self._write_error)
 
-    def _read_into(self, buffer):
-        # type: (memoryview) -> Optional[int]
+    def _read_into(self, buffer: memoryview) -> int | None:
         return self._read_socket(buffer)
 
-    def _schedule_receive(self):
-        # type: () -> None
+    def _schedule_receive(self) -> None:
         """Read again in the cases that polling does not report."""
         if self._write_error is not None or self._has_unpolled_input():
             ioloop.IOLoop.current().add_callback(self.read_from_fd)
 
-    def _has_unpolled_input(self):
-        # type: () -> bool
+    def _has_unpolled_input(self) -> bool:
         return False
 
-    def _close_with(self, error):
-        # type: (Optional[Exception]) -> None
+    def _close_with(self, error: Exception | None) -> None:
         self.close()
         self._report_close(iostream.StreamClosedError(error))
 
-    def _report_close(self, error):
-        # type: (Exception) -> None
+    def _report_close(self, error: Exception) -> None:
         on_close = self._on_close
         self._on_close = None
         if on_close is not None:
@@ -228,11 +213,10 @@ class TLSBrokerStream(BrokerStream, TLSStream):
     # OpenSSL fails if the retry of a blocked write is shorter, and reports no progress until a write is complete.
     _max_write_bytes = _WINDOWS_WRITE_BYTES
     _is_at_end = False
-    _read_error = None  # type: Optional[Exception]
+    _read_error: Exception | None = None
 
     @classmethod
-    def upgrade(cls, plain, context, host):
-        # type: (BrokerStream, ssl.SSLContext, str) -> TLSBrokerStream
+    def upgrade(cls, plain: BrokerStream, context: ssl.SSLContext, host: str) -> TLSBrokerStream:
         """Take over the connection of the `plain` stream and start the TLS handshake.
 
         ``IOStream.start_tls`` cannot create a subclass, and before the handshake ends it offers no stream to close.
@@ -246,13 +230,12 @@ class TLSBrokerStream(BrokerStream, TLSStream):
         try:
             # SSLIOStream treats a socket that was already reset as unconnected, and would never start the handshake.
             wrapped.getpeername()
-        except EnvironmentError:
+        except OSError:
             stream.close()
             raise
         return stream
 
-    def get_fd_error(self):
-        # type: () -> Optional[Exception]
+    def get_fd_error(self) -> Exception | None:
         """Prefer an unread TLS alert to the reset that followed it.
 
         TLS 1.3 rejects a client certificate after the handshake. On Python 2.7, the event loop can report the reset
@@ -261,18 +244,17 @@ class TLSBrokerStream(BrokerStream, TLSStream):
         if self._on_close is None:
             try:
                 iostream.SSLIOStream.read_from_fd(self, bytearray(1))
-            except EnvironmentError as error:
+            except OSError as error:
                 return error
-        return super(TLSBrokerStream, self).get_fd_error()
+        return super().get_fd_error()
 
-    def _read_into(self, buffer):
-        # type: (memoryview) -> Optional[int]
+    def _read_into(self, buffer: memoryview) -> int | None:
         """OpenSSL returns one TLS record per call. Read on, so that each does not cost an event-loop iteration."""
         if self._is_at_end:
             if self._read_error is not None:
                 raise self._read_error
             return 0
-        read = super(TLSBrokerStream, self)._read_into
+        read = super()._read_into
         total = read(buffer)
         count = total
         # The end of the stream or an error is reported by the next call, after these bytes are delivered.
@@ -281,27 +263,24 @@ class TLSBrokerStream(BrokerStream, TLSStream):
                 count = read(buffer[total:])
                 total += count or 0
             self._is_at_end = count == 0
-        except EnvironmentError as error:
+        except OSError as error:
             if not _would_block(error):
                 self._is_at_end = True
                 self._read_error = error
         return total
 
-    def _has_unpolled_input(self):
-        # type: () -> bool
+    def _has_unpolled_input(self) -> bool:
         return not self.closed() and (self._is_at_end or self.socket.pending() > 0)
 
 
-def detach(stream):
-    # type: (iostream.IOStream) -> socket.socket
+def detach(stream: iostream.IOStream) -> socket.socket:
     """Close `stream`, and return a socket with its connection, for another stream to take over."""
     if stream.closed():
         raise iostream.StreamClosedError()
-    duplicate = stream.socket.dup()  # type: socket.socket
+    duplicate: socket.socket = stream.socket.dup()
     stream.close()
     return duplicate
 
 
-def _would_block(error):
-    # type: (EnvironmentError) -> bool
+def _would_block(error: EnvironmentError) -> bool:
     return error.errno in (_TLS_WOULD_BLOCK if isinstance(error, ssl.SSLError) else _WOULD_BLOCK)

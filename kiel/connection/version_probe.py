@@ -6,6 +6,9 @@ the version of a Metadata request, and Kafka 0.8.2 also that of a Fetch request,
 release. A disconnect or a timeout shows nothing.
 """
 
+from collections.abc import Iterator
+from typing import Any
+
 from tornado import gen
 
 from kiel.connection import handshake
@@ -14,34 +17,28 @@ from kiel.protocol import releases
 from kiel.protocol.fetch import FetchRequest, FetchResponse
 from kiel.protocol.metadata import MetadataRequest, MetadataResponse
 from kiel.protocol.schema import Response
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Iterator, Optional, Type  # noqa: F401
-
-    from kiel.connection.connection import Connection  # noqa: F401
+lazy from kiel.connection.connection import Connection
 
 # Kafka 0.9 delays every Fetch response of a client id that is over its quota, so the probe has its own.
 FETCH_CLIENT_ID = "kiel-version-probe"
 
 
 @gen.coroutine
-def detect(connection):
-    # type: (Connection) -> Any
+def detect(connection: Connection) -> Any:
     """Return the broker's API versions. Only a broker that answers Metadata in version 1 gets ApiVersions."""
     layout = yield ask_metadata(connection)
     if not layout.is_version_0:
         return (yield handshake.ask_versions(connection))
-    request = FetchRequest(topics=[], max_wait_ms=0, min_bytes=0)  # type: Any
+    request: Any = FetchRequest(topics=[], max_wait_ms=0, min_bytes=0)
     request.response = _FetchLayout
     connection.set_handshake_client_id(FETCH_CLIENT_ID)
     layout = yield connection.transmit(request, 1)
     return releases.KAFKA_0_8_2 if layout.is_version_0 else releases.KAFKA_0_9
 
 
-def ask_metadata(connection):
-    # type: (Connection) -> Any
+def ask_metadata(connection: Connection) -> Any:
     """Return a Future of the layout of the response to Metadata version 1. An old broker lists all of its topics."""
-    request = MetadataRequest(topics=[])  # type: Any
+    request: Any = MetadataRequest(topics=[])
     request.response = _MetadataLayout
     return connection.transmit(request, 1)
 
@@ -50,17 +47,17 @@ class _Layout(Response):
     """Stands in for a response of `message_class`. ``is_version_0`` is true if its bytes are exactly version 0."""
 
     parts = ()
-    message_class = Response  # type: Type[Response]
+    message_class: type[Response] = Response
     is_version_0 = False
 
     @classmethod
-    def decode(cls, data, version, start=0, is_strict=True):
-        # type: (bytes, int, int, bool) -> Any
+    def decode(cls, data: bytes, version: int, start: int = 0, is_strict: bool = True) -> Any:
         return list(cls.decode_in_steps(data, version, start))[-1]
 
     @classmethod
-    def decode_in_steps(cls, data, version, start=0, is_strict=True):
-        # type: (bytes, int, int, bool) -> Iterator[Optional[_Layout]]
+    def decode_in_steps(
+        cls, data: bytes, version: int, start: int = 0, is_strict: bool = True
+    ) -> Iterator[_Layout | None]:
         layout = cls()
         try:
             for _ in cls.message_class.decode_in_steps(data, 0, start, True):

@@ -15,8 +15,7 @@ _UNEXPECTED = (
 )
 
 
-def decoding_error(topic, partition, offset, cause):
-    # type: (str, int, int, BaseException) -> exc.RecordError
+def decoding_error(topic: str, partition: int, offset: int, cause: BaseException) -> exc.RecordError:
     """Return the error to report. Applications may skip a CorruptRecordError, so an unexpected `cause` is not one."""
     cause = without_frames(cause)
     if isinstance(cause, UNREADABLE):

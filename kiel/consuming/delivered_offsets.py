@@ -5,23 +5,23 @@ it may be a worker that a reader task feeds. And the other task must be independ
 batch to its caller. Python 2.7 has neither tasks nor contexts, so requests are not tracked there.
 """
 
+import asyncio
 import collections
+import contextvars
 import weakref
+from collections.abc import Collection, Iterable, Sequence
+from contextvars import ContextVar
+from typing import Any
+
+lazy from tornado.concurrent import Future
 
 from kiel.consuming.handler_call import current_call
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    from contextvars import ContextVar  # noqa: F401
-    from typing import Any, Collection, Dict, Iterable, Optional, Sequence, Set, Tuple  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.type_aliases import TP  # noqa: F401
-
-    # The (partition, offsets) of a batch, in delivery order
-    Runs = Sequence[Tuple[int, Sequence[int]]]
-    TaskRef = weakref.ref[Future[Any]]
-    _Context = Optional[ContextVar[Tuple["_Mark", Dict[str, "_Request"]]]]
+# The (partition, offsets) of a batch, in delivery order
+type Runs = Sequence[tuple[int, Sequence[int]]]
+type TaskRef = weakref.ref[Future[Any]]
+type _Context = ContextVar[tuple["_Mark", dict[str, "_Request"]]] | None
 
 # The last transaction begun in a context. All transactions of one consume loop share a `series`.
 _Mark = collections.namedtuple("_Mark", ("series", "transaction"))
@@ -30,15 +30,12 @@ _NO_MARK = _Mark(None, None)
 # One consume() call; `task` is a weak reference, or None outside asyncio tasks.
 _Request = collections.namedtuple("_Request", ("task", "mark"))
 
-import asyncio
-import contextvars
 
 # (_Mark, {topic: _Request}). Child tasks share the dict, so it is replaced and never changed.
-_context = contextvars.ContextVar("kiel.batch_owners", default=(_NO_MARK, {}))  # type: _Context
+_context: _Context = contextvars.ContextVar("kiel.batch_owners", default=(_NO_MARK, {}))
 
 
-def _current_task():
-    # type: () -> Optional[TaskRef]
+def _current_task() -> TaskRef | None:
     try:
         task = asyncio.current_task()
     except RuntimeError:  # the event loop has not started yet
@@ -46,15 +43,14 @@ def _current_task():
     return None if task is None else weakref.ref(task)
 
 
-class TransactionOwner(object):
+class TransactionOwner:
     """The code that begins a transaction. Create it synchronously in that call: it marks the calling context."""
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         self.call = current_call()
-        self.task = None  # type: Optional[TaskRef]
-        self.mark = _NO_MARK  # type: _Mark
-        self.requests = {}  # type: Dict[str, _Request]
+        self.task: TaskRef | None = None
+        self.mark: _Mark = _NO_MARK
+        self.requests: dict[str, _Request] = {}
         if _context is not None:
             before, self.requests = _context.get()
             self.task = _current_task()
@@ -62,15 +58,13 @@ class TransactionOwner(object):
             _context.set((self.mark, self.requests))
 
 
-class BatchOwners(object):
+class BatchOwners:
     """The latest request for each topic of one consumer."""
 
-    def __init__(self):
-        # type: () -> None
-        self._latest = {}  # type: Dict[str, _Request]
+    def __init__(self) -> None:
+        self._latest: dict[str, _Request] = {}
 
-    def note(self, topic):
-        # type: (Optional[str]) -> None
+    def note(self, topic: str | None) -> None:
         """The calling code requests a batch of `topic`, or of any topic if that is None."""
         call = current_call()
         if call is not None:
@@ -89,16 +83,14 @@ class BatchOwners(object):
         self._latest[topic] = requests[topic]
         _context.set((mark, requests))
 
-    def _own(self, owner):
-        # type: (TransactionOwner) -> Set[str]
+    def _own(self, owner: TransactionOwner) -> set[str]:
         return {
             topic
             for topic, request in self._latest.items()
             if request is owner.requests.get(topic) or request.mark is owner.mark
         }
 
-    def input_of(self, owner, delivered):
-        # type: (TransactionOwner, Collection[str]) -> Set[str]
+    def input_of(self, owner: TransactionOwner, delivered: Collection[str]) -> set[str]:
         """The topics that `owner` requests in its transaction, and those of `delivered` that it requested before."""
         found = set()
         for topic in self._own(owner):
@@ -107,8 +99,7 @@ class BatchOwners(object):
                 found.add(topic)
         return found
 
-    def foreign(self, owner):
-        # type: (TransactionOwner) -> Set[str]
+    def foreign(self, owner: TransactionOwner) -> set[str]:
         """The topics that tasks independent of `owner` consume."""
         own = self._own(owner)
         if not own:
@@ -116,8 +107,7 @@ class BatchOwners(object):
         tasks = [owner.task] + [self._latest[topic].task for topic in own]
         own_tasks = {task() for task in tasks if task is not None}
 
-        def is_independent(request):
-            # type: (_Request) -> bool
+        def is_independent(request: _Request) -> bool:
             if request.mark.series not in (None, owner.mark.series):
                 return True
             task = request.task and request.task()
@@ -125,27 +115,24 @@ class BatchOwners(object):
 
         return {topic for topic, request in self._latest.items() if topic not in own and is_independent(request)}
 
-    def unattributed(self, owner):
-        # type: (TransactionOwner) -> Set[str]
+    def unattributed(self, owner: TransactionOwner) -> set[str]:
         """The topics that other code requested, perhaps on behalf of `owner`."""
         return set(self._latest) - self._own(owner) - self.foreign(owner)
 
 
-class DeliveredOffsets(object):
+class DeliveredOffsets:
     """The records delivered in a transaction.
 
     ``first`` is {(topic, partition): first delivered offset}. Revoked or recreated partitions move to ``gone``.
     ``delivered`` has the topics that were delivered since it was last cleared.
     """
 
-    def __init__(self):
-        # type: () -> None
-        self.first = {}  # type: Dict[TP, int]
-        self.delivered = set()  # type: Set[str]
-        self.gone = set()  # type: Set[TP]
+    def __init__(self) -> None:
+        self.first: dict[TP, int] = {}
+        self.delivered: set[str] = set()
+        self.gone: set[TP] = set()
 
-    def note(self, topic, runs):
-        # type: (str, Runs) -> None
+    def note(self, topic: str, runs: Runs) -> None:
         """Record a delivery of [(partition, offsets)]."""
         for partition, offsets in runs:
             if offsets:
@@ -153,15 +140,14 @@ class DeliveredOffsets(object):
                 self.first[topic, partition] = min(offsets[0], self.first.get((topic, partition), offsets[0]))
                 self.delivered.add(topic)
 
-    def lose(self, tps):
-        # type: (Iterable[TP]) -> None
+    def lose(self, tps: Iterable[TP]) -> None:
         """Mark partitions as revoked or recreated."""
         for tp in tps:
             if self.first.pop(tp, None) is not None:
                 self.gone.add(tp)
 
 
-class UncommittedOffsets(object):
+class UncommittedOffsets:
     """Delivered records, acknowledged or not, whose offsets are not committed.
 
     ``first`` is {(topic, partition): first such offset}. Revoked or recreated partitions move to ``gone``, with their
@@ -169,17 +155,15 @@ class UncommittedOffsets(object):
     transaction failed. ``owners`` tracks which task requested each batch.
     """
 
-    def __init__(self):
-        # type: () -> None
-        self.first = {}  # type: Dict[TP, int]
-        self.gone = {}  # type: Dict[TP, int]
-        self._last = {}  # type: Dict[TP, int]
-        self.rewound = set()  # type: Set[str]
+    def __init__(self) -> None:
+        self.first: dict[TP, int] = {}
+        self.gone: dict[TP, int] = {}
+        self._last: dict[TP, int] = {}
+        self.rewound: set[str] = set()
         self.has_committed = False  # whether the application has ever committed a delivered record
         self.owners = BatchOwners()
 
-    def note(self, topic, runs):
-        # type: (str, Runs) -> None
+    def note(self, topic: str, runs: Runs) -> None:
         """Record a delivery of [(partition, offsets)]."""
         self.rewound.discard(topic)
         for partition, offsets in runs:
@@ -189,8 +173,7 @@ class UncommittedOffsets(object):
                 self.first[tp] = offsets[0]
             self._last[tp] = offsets[-1]
 
-    def committed(self, offsets):
-        # type: (Dict[TP, int]) -> None
+    def committed(self, offsets: dict[TP, int]) -> None:
         """Record a commit of {(topic, partition): next offset}."""
         for tp, offset in offsets.items():
             if tp in self.first:
@@ -201,23 +184,20 @@ class UncommittedOffsets(object):
             if tp in self.gone and self.gone[tp] < offset:
                 del self.gone[tp]
 
-    def mark_for_redelivery(self, tp, offset):
-        # type: (TP, int) -> None
+    def mark_for_redelivery(self, tp: TP, offset: int) -> None:
         """Record a rewind to `offset`. Earlier records still count as delivered."""
         if tp in self.first:
             self._last[tp] = min(self._last[tp], offset - 1)
             if self._last[tp] < self.first[tp]:
                 del self.first[tp], self._last[tp]
 
-    def lose(self, tps):
-        # type: (Iterable[TP]) -> None
+    def lose(self, tps: Iterable[TP]) -> None:
         """Mark partitions as revoked or recreated."""
         for tp in tps:
             if self.first.pop(tp, None) is not None:
                 self.gone[tp] = self._last.pop(tp)
 
-    def revoke_batch(self, tps):
-        # type: (Iterable[TP]) -> Dict[TP, int]
+    def revoke_batch(self, tps: Iterable[TP]) -> dict[TP, int]:
         """Mark the last batch of these partitions as revoked. Earlier records can still be committed.
 
         Returns ``first`` for those that have uncommitted records.
@@ -226,8 +206,7 @@ class UncommittedOffsets(object):
         self.gone.update((tp, self._last[tp]) for tp in first)
         return first
 
-    def forget(self):
-        # type: () -> None
+    def forget(self) -> None:
         """Discard all tracked offsets."""
         for each in self.first, self._last, self.gone:
             each.clear()

@@ -1,22 +1,20 @@
 """Looks up the end offsets of partitions that are not being fetched, for lag reporting."""
 
+from collections.abc import Iterator
+from typing import Any
+
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel import clock, futures, loop_affinity
 from kiel.consuming import offsets
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterator, List, Optional, Set  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.background_tasks import BackgroundTasks  # noqa: F401
-    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
-    from kiel.consuming.fetcher import Fetcher  # noqa: F401
-    from kiel.consuming.partition import PartitionReader  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.consuming.consumer_interface import Consumer
+lazy from kiel.consuming.fetcher import Fetcher
+lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.type_aliases import TP
 
 # The lookup interval, and how long lookups continue after lag was last requested.
 INTERVAL_SECONDS = 1.0
@@ -33,24 +31,22 @@ FRESH_SECONDS = 2.0
 UNUSED_FRESH_SECONDS = 30.0
 
 
-class EndOffsets(object):
+class EndOffsets:
     """:param client: the consumer
     :param tasks: its BackgroundTasks
     :param fetcher: its Fetcher, which has the readers
     """
 
-    def __init__(self, client, tasks, fetcher):
-        # type: (Consumer, BackgroundTasks, Fetcher) -> None
+    def __init__(self, client: Consumer, tasks: BackgroundTasks, fetcher: Fetcher) -> None:
         self._client = client
         self._tasks = tasks
         self._fetcher = fetcher
         self._wanted_until = float("-inf")
-        self._topics = set()  # type: Set[str]  # the unused topics whose lag was requested
+        self._topics: set[str] = set()  # the unused topics whose lag was requested
         self._is_running = False
-        self._refreshing = None  # type: Optional[Future[None]]
+        self._refreshing: Future[None] | None = None
 
-    def keep_refreshing(self, topic=None):
-        # type: (Optional[str]) -> None
+    def keep_refreshing(self, topic: str | None = None) -> None:
         """Start or extend the periodic lookups. They cover the topics in use, and `topic`."""
         self._wanted_until = clock.now() + KEEP_SECONDS
         if topic is not None and not self._fetcher.is_in_use(topic):
@@ -60,14 +56,12 @@ class EndOffsets(object):
             loop_affinity.call_on(self._client.loop, lambda: self._tasks.spawn(self._run()))
 
     @staticmethod
-    def is_fresh(reader):
-        # type: (PartitionReader) -> bool
+    def is_fresh(reader: PartitionReader) -> bool:
         seconds = FRESH_SECONDS if reader.is_in_use else UNUSED_FRESH_SECONDS
         return clock.now() < reader.leader.end_known_at + seconds
 
     @gen.coroutine
-    def _run(self):
-        # type: () -> Any
+    def _run(self) -> Any:
         unused_due = float("-inf")
         try:
             while not self._client.closing:
@@ -83,14 +77,12 @@ class EndOffsets(object):
         finally:
             self._is_running = False
 
-    def _discard_obsolete_topics(self):
-        # type: () -> None
+    def _discard_obsolete_topics(self) -> None:
         for topic in list(self._topics):
             if self._fetcher.is_in_use(topic) or topic not in self._fetcher.readers:
                 self._topics.discard(topic)
 
-    def refresh(self):
-        # type: () -> Future[None]
+    def refresh(self) -> Future[None]:
         """Look up the unknown end offsets now, and return a Future. Concurrent calls share one lookup."""
         if self._refreshing is None or self._refreshing.done():
             self._refreshing = self._refresh()
@@ -98,15 +90,13 @@ class EndOffsets(object):
         return self._refreshing
 
     @gen.coroutine
-    def _refresh(self):
-        # type: () -> Any
+    def _refresh(self) -> Any:
         readers = yield futures.in_slices(self._unknown())
         for start in range(0, len(readers), MAX_PARTITIONS):
             chunk = readers[start : start + MAX_PARTITIONS]
             yield self._look_up({(reader.topic, reader.partition): reader for reader in chunk})
 
-    def _unknown(self):
-        # type: () -> Iterator[Optional[List[PartitionReader]]]
+    def _unknown(self) -> Iterator[list[PartitionReader] | None]:
         """Incrementally collect the readers whose end offset no fetch reports."""
         found = []
         for topic, readers in list(self._fetcher.readers.items()):
@@ -121,8 +111,7 @@ class EndOffsets(object):
         yield found
 
     @gen.coroutine
-    def _look_up(self, readers):
-        # type: (Dict[TP, PartitionReader]) -> Any
+    def _look_up(self, readers: dict[TP, PartitionReader]) -> Any:
         requested_at = clock.now()
         before = {tp: reader.leader.high_watermark for tp, reader in readers.items()}
         try:

@@ -1,8 +1,5 @@
 """Decides how long a caught-up consumer pauses between fetches. It has no I/O or clock; times are in seconds."""
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Optional  # noqa: F401
-
 # The pause during sustained traffic, if `fetch_interval_ms` is None
 DEFAULT_INTERVAL_MS = 20
 
@@ -22,19 +19,17 @@ TRIAL_SECONDS = 1.0
 MAX_SECONDS = 30.0
 
 
-class FetchPacing(object):
+class FetchPacing:
     """All brokers share one pause, so that one wake-up of the process sends all their fetches."""
 
-    def __init__(self, interval_ms, max_wait_ms):
-        # type: (Optional[float], float) -> None
+    def __init__(self, interval_ms: float | None, max_wait_ms: float) -> None:
         self._traffic = Traffic() if interval_ms is None else None
         if interval_ms is None:
             interval_ms = min(DEFAULT_INTERVAL_MS, max_wait_ms / 2.0)
         self._seconds = interval_ms / 1000.0
         self._ends_at = 0.0
 
-    def next_fetch_at(self, now, records):
-        # type: (float, int) -> float
+    def next_fetch_at(self, now: float, records: int) -> float:
         """A broker has responded with this many records. Return the end of its pause, or 0 if there is none."""
         if self._traffic is not None and not self._traffic.is_sustained(now, records):
             return 0
@@ -43,21 +38,19 @@ class FetchPacing(object):
         return self._ends_at
 
 
-class Traffic(object):
+class Traffic:
     """Samples the rate of records without pauses, and then checks that the pauses do not lower it.
 
     They do if the producers wait for this consumer, as in request-reply. Only a trial can tell, so trials back off.
     """
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         self._backoff = 0.0
         self._latest = 0.0  # the time of the latest response
         self._due = 0.0  # when the minimum rate would have brought the records so far
         self._begin_sample(0.0)
 
-    def is_sustained(self, now, records):
-        # type: (float, int) -> bool
+    def is_sustained(self, now: float, records: int) -> bool:
         """Count a response, and return whether a pause should follow it."""
         if self._min_rate:
             self._check_rate(now, records)
@@ -68,15 +61,13 @@ class Traffic(object):
         self._latest = now
         return self._min_rate > 0
 
-    def _begin_sample(self, since):
-        # type: (float) -> None
+    def _begin_sample(self, since: float) -> None:
         self._since = since
         self._responses = 0
         self._records = 0
         self._min_rate = 0.0  # records per second; 0 while there are no pauses
 
-    def _add_to_sample(self, now, records):
-        # type: (float, int) -> None
+    def _add_to_sample(self, now: float, records: int) -> None:
         self._responses += 1
         self._records += records
         seconds = now - self._since
@@ -89,8 +80,7 @@ class Traffic(object):
             self._min_rate = MIN_RATE * rate
             self._due = now + GAP_SECONDS / 2
 
-    def _check_rate(self, now, records):
-        # type: (float, int) -> None
+    def _check_rate(self, now: float, records: int) -> None:
         self._due = min(self._due + records / self._min_rate, now + GAP_SECONDS)
         seconds = now - self._since
         if now <= self._due and seconds <= MAX_SECONDS:

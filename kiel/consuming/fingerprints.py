@@ -11,9 +11,7 @@ import collections
 import re
 import struct
 import zlib
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional  # noqa: F401
+from typing import Any
 
 # The first version of Fetch that Kafka 0.10 lacks
 KAFKA_0_11_FETCH = 4
@@ -32,35 +30,30 @@ Header = collections.namedtuple("Header", ("offset", "size", "crc"))
 HEADER = struct.Struct(">qiI")
 
 
-def first_header(span):
-    # type: (Any) -> Optional[Header]
+def first_header(span: Any) -> Header | None:
     """Return the Header of a fetched message set's first message, or None if it has none."""
     if not span or len(span) < HEADER.size:
         return None
     return Header._make(HEADER.unpack_from(span.data, span.start))
 
 
-def of(columns, index):
-    # type: (Any, int) -> Fingerprint
+def of(columns: Any, index: int) -> Fingerprint:
     """Return the Fingerprint of a record in a batch's Columns."""
     (record,) = columns.records("", 0, "create", index, [columns.values[index]])
     checksum = zlib.crc32(record.value or b"", zlib.crc32(record.key or b""))
     return Fingerprint(record.offset, checksum & 0xFFFFFFFF)
 
 
-def can_refill(offset, seconds):
-    # type: (int, float) -> bool
+def can_refill(offset: int, seconds: float) -> bool:
     """Return whether a topic could be recreated, and a partition refilled up to `offset`, in this time."""
     return offset < (seconds - MIN_RECREATE_SECONDS) * MAX_RECORDS_PER_SECOND
 
 
-def tag(fingerprint, committed):
-    # type: (Fingerprint, int) -> str
+def tag(fingerprint: Fingerprint, committed: int) -> str:
     return " kiel-record=%d,%d,%08x" % (committed, fingerprint.offset, fingerprint.checksum)
 
 
-def read(tags, committed):
-    # type: (str, int) -> Optional[Fingerprint]
+def read(tags: str, committed: int) -> Fingerprint | None:
     """Return the Fingerprint in the tags of the offset `committed`, or None if they have no valid one."""
     match = _TAG.search(tags)
     if match is None or int(match.group(1)) != committed:

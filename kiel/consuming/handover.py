@@ -16,15 +16,14 @@ A Future can also be abandoned without a cancellation, so a result counts as rec
 Tornado's callbacks call ``result()`` and discard the value. They are recognized by the calling frame too.
 """
 
+import asyncio
 import sys
 import weakref
-from concurrent.futures import CancelledError
+from typing import TYPE_CHECKING
 
 from tornado.concurrent import Future, is_future
 
-import asyncio
-
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from types import FrameType  # noqa: F401
     from typing import Any, Callable, Optional  # noqa: F401
 

@@ -1,9 +1,7 @@
 """Tracks the leader epochs of consumed records (KIP-320)."""
 
 import collections
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Optional, Sequence, Tuple  # noqa: F401
+from collections.abc import Sequence
 
 # Older message formats and brokers have no epochs.
 UNKNOWN = -1
@@ -15,7 +13,7 @@ MAX_RUNS = 16
 _Run = collections.namedtuple("_Run", ("after", "end", "epoch"))
 
 
-class LeaderEpochs(object):
+class LeaderEpochs:
     """One reader's epoch history. ``last`` is the epoch of the record before its position.
 
     Truncated ranges are kept separately. A commit in such a range still carries its epoch, so the next owner detects
@@ -24,22 +22,19 @@ class LeaderEpochs(object):
 
     __slots__ = ("last", "_after", "_runs", "_truncated")
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         self.last = UNKNOWN
-        self._after = None  # type: Optional[int]
-        self._runs = ()  # type: Tuple[_Run, ...]
-        self._truncated = self._runs  # type: Tuple[_Run, ...]
+        self._after: int | None = None
+        self._runs: tuple[_Run, ...] = ()
+        self._truncated: tuple[_Run, ...] = self._runs
 
-    def advance(self, position, epoch):
-        # type: (int, int) -> None
+    def advance(self, position: int, epoch: int) -> None:
         """Start a new epoch at `position`."""
         self._close(position)
         self._after = position
         self.last = epoch
 
-    def move(self, position, to, epoch=None):
-        # type: (Optional[int], Optional[int], Optional[int]) -> None
+    def move(self, position: int | None, to: int | None, epoch: int | None = None) -> None:
         """Record a seek to `to`. `epoch` is that of the preceding record; None looks it up in the history."""
         self._close(position)
         if epoch is None:
@@ -49,16 +44,14 @@ class LeaderEpochs(object):
         self._after = None if to is None else to - 1
         self.last = UNKNOWN if epoch is None else epoch
 
-    def truncate(self, position, end):
-        # type: (int, int) -> None
+    def truncate(self, position: int, end: int) -> None:
         """Record that the leader's log was truncated at `end`."""
         self._close(position)
         self._after = position
         self._truncated = (self._truncated + tuple(run for run in self._runs if run.end > end))[-MAX_RUNS:]
         self._runs = tuple(run._replace(end=min(run.end, end)) for run in self._runs if run.after < end)
 
-    def before(self, offset, position):
-        # type: (int, Optional[int]) -> int
+    def before(self, offset: int, position: int | None) -> int:
         """Return the epoch of the record before `offset`, or UNKNOWN if it was not consumed."""
         if self._after is not None and position is not None and self._after < offset <= position:
             return self.last
@@ -67,8 +60,7 @@ class LeaderEpochs(object):
             found = _find(self._truncated, offset)
         return UNKNOWN if found is None else found
 
-    def _close(self, position):
-        # type: (Optional[int]) -> None
+    def _close(self, position: int | None) -> None:
         """End the current run at `position`."""
         if self._after is None or position is None or position <= self._after:
             return
@@ -81,8 +73,7 @@ class LeaderEpochs(object):
         self._runs = (runs + (run,))[-MAX_RUNS:]
 
 
-def _find(runs, offset):
-    # type: (Sequence[_Run], Optional[int]) -> Optional[int]
+def _find(runs: Sequence[_Run], offset: int | None) -> int | None:
     """Return the epoch of the newest run that contains `offset`, or None."""
     for run in reversed(runs):
         if offset is not None and run.after < offset <= run.end:

@@ -10,6 +10,8 @@ earlier message. Recompression changes a Header too, so a failed probe only make
 """
 
 import collections
+from collections.abc import Iterator, Mapping
+from typing import Any
 
 from tornado import gen
 
@@ -21,15 +23,11 @@ from kiel.exc import BrokerConnectionError, KielError
 from kiel.protocol import errors, records
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from kiel.protocol.list_offsets import EARLIEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterator, List, Mapping, Optional, Tuple, Type, Union  # noqa: F401
-
-    from kiel.connection import Connection  # noqa: F401
-    from kiel.consuming.fetcher import Fetcher  # noqa: F401
-    from kiel.consuming.fingerprints import Fingerprint, Header  # noqa: F401
-    from kiel.consuming.partition import PartitionReader  # noqa: F401
-    from kiel.consuming.positions import Positions  # noqa: F401
+lazy from kiel.connection import Connection
+lazy from kiel.consuming.fetcher import Fetcher
+lazy from kiel.consuming.fingerprints import Fingerprint, Header
+lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.consuming.positions import Positions
 
 log = escaping.logger(__name__)
 
@@ -47,24 +45,21 @@ RETRY = "retry"
 class ProbeRequest(FetchRequest):
     """Only these versions return the beginning of a message that exceeds the fetch size (KIP-74)."""
 
-    def last_version(self):
-        # type: () -> int
+    def last_version(self) -> int:
         return BOUNDED - 1
 
 
-class LogCheck(object):
+class LogCheck:
     """The checks of one BrokerLoop. Their responses bypass ``handle_fetch_response``, which would deliver them."""
 
-    def __init__(self, client, fetcher, positions, broker_id):
-        # type: (Any, Fetcher, Positions, int) -> None
+    def __init__(self, client: Any, fetcher: Fetcher, positions: Positions, broker_id: int) -> None:
         self._client = client
         self._fetcher = fetcher
         self._positions = positions
         self._broker_id = broker_id
 
     @gen.coroutine
-    def probe(self, readers):
-        # type: (List[PartitionReader]) -> Any
+    def probe(self, readers: list[PartitionReader]) -> Any:
         """Trust the readers whose Header is unchanged. Return the BrokerConnectionError of the request, or None."""
         wanted = {reader: reader.header for reader in readers if reader.header is not None}
         started_at = clock.now()
@@ -86,8 +81,7 @@ class LogCheck(object):
                 reader.trust_log(started_at, reader.header)
 
     @gen.coroutine
-    def run(self, readers):
-        # type: (List[PartitionReader]) -> Any
+    def run(self, readers: list[PartitionReader]) -> Any:
         """Check these suspect readers. Return the KielError of a failed request, or None."""
         stood = {reader: _standing(reader) for reader in readers}
         started_at = clock.now()
@@ -113,18 +107,16 @@ class LogCheck(object):
         yield self._positions.out_of_range(self._broker_id, invalid[DIFFERENT], is_replaced=True)
         yield self._positions.out_of_range(self._broker_id, self._unchanged(stood))
 
-    def _unchanged(self, stood):
-        # type: (Dict[PartitionReader, Any]) -> List[PartitionReader]
+    def _unchanged(self, stood: dict[PartitionReader, Any]) -> list[PartitionReader]:
         return [reader for reader in stood if stood[reader] == _standing(reader) and not self._client.closing]
 
     @gen.coroutine
-    def _compare(self, readers):
-        # type: (List[PartitionReader]) -> Any
+    def _compare(self, readers: list[PartitionReader]) -> Any:
         """Return {reader: outcome} and {reader: Header} for those that the broker was asked about."""
         known = {reader: reader.fingerprint for reader in readers}
         wanted = {reader: fingerprint for reader, fingerprint in known.items() if fingerprint is not None}
-        outcomes = {}  # type: Dict[PartitionReader, str]
-        headers = {}  # type: Dict[PartitionReader, Optional[Header]]
+        outcomes: dict[PartitionReader, str] = {}
+        headers: dict[PartitionReader, Header | None] = {}
         if not wanted:
             return (outcomes, headers)
         connection = yield self._client.cluster.connection(self._broker_id)
@@ -152,8 +144,7 @@ class LogCheck(object):
         return (outcomes, headers)
 
     @gen.coroutine
-    def _compare_with_log_starts(self, out_of_range):
-        # type: (Dict[PartitionReader, Fingerprint]) -> Any
+    def _compare_with_log_starts(self, out_of_range: dict[PartitionReader, Fingerprint]) -> Any:
         """Each of these records has either expired, or lies beyond the end. Return {reader: outcome}."""
         tps = {reader: (reader.topic, reader.partition) for reader in out_of_range}
         starts, _ = yield offsets.ask(self._client, dict.fromkeys(tps.values(), EARLIEST))
@@ -167,8 +158,13 @@ class LogCheck(object):
         return outcomes
 
     @gen.coroutine
-    def _fetch(self, connection, wanted, size, request_class=FetchRequest):
-        # type: (Connection, Mapping[PartitionReader, Union[Fingerprint, Header]], int, Type[FetchRequest]) -> Any
+    def _fetch(
+        self,
+        connection: Connection,
+        wanted: Mapping[PartitionReader, Fingerprint | Header],
+        size: int,
+        request_class: type[FetchRequest] = FetchRequest,
+    ) -> Any:
         """Return {reader: PartitionData} from the offsets of these Fingerprints or Headers."""
         by_topic = collections.defaultdict(list)
         for reader, fingerprint in wanted.items():
@@ -184,26 +180,23 @@ class LogCheck(object):
         return {reader: found.get((reader.topic, reader.partition), omitted) for reader in wanted}
 
 
-def _standing(reader):
-    # type: (PartitionReader) -> Tuple[Any, ...]
+def _standing(reader: PartitionReader) -> tuple[Any, ...]:
     """An outcome applies only while these stay the same."""
     return reader.progress.moves, reader.buffer.fetch_offset, reader.leader.loop
 
 
-def _size_needed(data):
-    # type: (PartitionData) -> Optional[int]
+def _size_needed(data: PartitionData) -> int | None:
     """Return the size of a second fetch for this partition alone, or None if that would not return more."""
     if data.error_code:
         return None
     if not data.records:
         # From Kafka 0.10.1, only a request's first partition gets a batch that exceeds the fetch size (KIP-74).
         return FETCH_BYTES
-    size = records.first_size(data.records) or 0  # type: int
+    size: int = records.first_size(data.records) or 0
     return size if len(data.records) < size <= MAX_FETCH_BYTES else None
 
 
-def _search(fingerprint, span, max_decompressed_bytes):
-    # type: (Fingerprint, Any, int) -> Iterator[Optional[str]]
+def _search(fingerprint: Fingerprint, span: Any, max_decompressed_bytes: int) -> Iterator[str | None]:
     """Look for the record in short steps. The result is TRUSTED or DIFFERENT."""
     try:
         for batch in records.batches(span):

@@ -12,6 +12,8 @@ the first record with a timestamp after the consumer started.
 """
 
 import time
+from collections.abc import Callable, Collection
+from typing import Any
 
 from tornado import gen
 
@@ -19,29 +21,25 @@ from kiel.consuming import offsets, retriable_errors
 from kiel.exc import KielError, UnsupportedVersionError
 from kiel.protocol import errors
 from kiel.protocol.list_offsets import EARLIEST, LATEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Collection, Dict, Set, Union  # noqa: F401
-
-    from kiel.consuming.assignment import Assignment  # noqa: F401
-    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
-    from kiel.consuming.offsets import OffsetAndTimestamp  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.consuming.assignment import Assignment
+lazy from kiel.consuming.consumer_interface import Consumer
+lazy from kiel.consuming.offsets import OffsetAndTimestamp
+lazy from kiel.type_aliases import TP
 
 CLOCK_SKEW_MS = 5000
 
 _NO_TIMESTAMPS = errors.named("UNSUPPORTED_FOR_MESSAGE_FORMAT").code
 
 
-def moment():
-    # type: () -> int
+def moment() -> int:
     """Return the current time as a `since` value for ``begin``, in epoch milliseconds."""
     return max(0, int(time.time() * 1000) - CLOCK_SKEW_MS)
 
 
 @gen.coroutine
-def begin(client, assignment, tps, since, unpositioned):
-    # type: (Consumer, Assignment, Collection[TP], int, Callable[[], Set[TP]]) -> Any
+def begin(
+    client: Consumer, assignment: Assignment, tps: Collection[TP], since: int, unpositioned: Callable[[], set[TP]]
+) -> Any:
     """Make one attempt to start `tps` at their first records since `since`, in epoch milliseconds.
 
     The caller retries failures. Returns whether a non-retriable error was reported to the application.
@@ -63,15 +61,14 @@ def begin(client, assignment, tps, since, unpositioned):
 
 
 @gen.coroutine
-def look_up(client, tps, since, fallback=EARLIEST):
-    # type: (Consumer, Collection[TP], int, int) -> Any
+def look_up(client: Consumer, tps: Collection[TP], since: int, fallback: int = EARLIEST) -> Any:
     """Return {tp: first offset since `since`, else the end offset; EARLIEST if undetermined; or a KielError}.
 
     If `fallback` is LATEST, an undetermined partition gets its end offset too.
     """
     # Get the end offsets first, so that records written during the other lookups are not skipped.
     ends = yield offsets_at(client, tps, LATEST)
-    found = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}  # type: Dict[TP, Union[int, KielError]]
+    found: dict[TP, int | KielError] = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}
     since_then = yield offsets_at(client, set(ends) - set(found), since)
     found.update({tp: offset for tp, offset in since_then.items() if offset is not None})
     # A log without recent records has older ones, unless it is empty or has no timestamps.
@@ -87,15 +84,13 @@ def look_up(client, tps, since, fallback=EARLIEST):
 
 
 @gen.coroutine
-def offsets_at(client, tps, timestamp):
-    # type: (Consumer, Collection[TP], int) -> Any
+def offsets_at(client: Consumer, tps: Collection[TP], timestamp: int) -> Any:
     """Return {tp: offset; None if there is no match; EARLIEST if timestamps are unsupported; or a KielError}."""
     results = (yield offsets.ask(client, dict.fromkeys(tps, timestamp)))[0] if tps else {}
     return {tp: read_offset(result) for tp, result in results.items()}
 
 
-def read_offset(result):
-    # type: (Union[OffsetAndTimestamp, KielError]) -> Union[int, KielError, None]
+def read_offset(result: OffsetAndTimestamp | KielError) -> int | KielError | None:
     if isinstance(result, UnsupportedVersionError) or getattr(result, "code", None) == _NO_TIMESTAMPS:
         return EARLIEST
     if isinstance(result, KielError):

@@ -1,17 +1,16 @@
 """Reports the partitions that an open transaction has blocked for long. They look idle, because no fetch fails."""
 
+from collections.abc import Iterator
+from typing import Any
+
 from tornado import gen
 
 from kiel import clock, escaping, futures
 from kiel.log_once import LogOnce
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterator, List  # noqa: F401
-
-    from kiel.background_tasks import BackgroundTasks  # noqa: F401
-    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
-    from kiel.consuming.fetcher import Fetcher  # noqa: F401
-    from kiel.consuming.partition import PartitionReader  # noqa: F401
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.consuming.consumer_interface import Consumer
+lazy from kiel.consuming.fetcher import Fetcher
+lazy from kiel.consuming.partition import PartitionReader
 
 log = escaping.logger(__name__)
 
@@ -27,32 +26,29 @@ BLOCKED = (
 )
 
 
-class _Wait(object):
+class _Wait:
     """The wait for the transaction that begins at `offset`."""
 
-    def __init__(self, offset):
-        # type: (int) -> None
+    def __init__(self, offset: int) -> None:
         self.offset = offset
         self.since = clock.now()
         self.is_reported = False
 
 
-class OpenTransactions(object):
+class OpenTransactions:
     """It scans the readers periodically, because a fetch session omits the partitions that have not changed."""
 
-    def __init__(self, client, tasks, fetcher):
-        # type: (Consumer, BackgroundTasks, Fetcher) -> None
+    def __init__(self, client: Consumer, tasks: BackgroundTasks, fetcher: Fetcher) -> None:
         self.report_after_seconds = REPORT_AFTER_SECONDS
         self._client = client
         self._tasks = tasks
         self._fetcher = fetcher
-        self._waits = {}  # type: Dict[PartitionReader, _Wait]
+        self._waits: dict[PartitionReader, _Wait] = {}
         self._warnings = LogOnce(log, REPEAT_SECONDS)
 
-    def health(self):
-        # type: () -> Dict[str, Dict[int, Dict[str, float]]]
+    def health(self) -> dict[str, dict[int, dict[str, float]]]:
         """Return {topic: {partition: {"offset", "blocked_ms"}}}."""
-        found = {}  # type: Dict[str, Dict[int, Dict[str, float]]]
+        found: dict[str, dict[int, dict[str, float]]] = {}
         for reader, wait in self._waits.items():
             if wait.is_reported and wait.offset == reader.end and _is_waiting(reader):
                 entry = {"offset": wait.offset, "blocked_ms": 1000 * (clock.now() - wait.since)}
@@ -60,14 +56,12 @@ class OpenTransactions(object):
         return found
 
     @gen.coroutine
-    def watch(self):
-        # type: () -> Any
+    def watch(self) -> Any:
         while not self._client.closing:
             yield futures.in_slices(self._scan())
             yield self._tasks.sleep_unless_closing(SCAN_SECONDS)
 
-    def _scan(self):
-        # type: () -> Iterator[None]
+    def _scan(self) -> Iterator[None]:
         waits = {}
         for readers in list(self._fetcher.readers.values()):
             overdue = []
@@ -85,8 +79,7 @@ class OpenTransactions(object):
                 self._warn(overdue, waits[overdue[0]])
         self._waits = waits
 
-    def _warn(self, readers, wait):
-        # type: (List[PartitionReader], _Wait) -> None
+    def _warn(self, readers: list[PartitionReader], wait: _Wait) -> None:
         """Name the first of one topic's blocked partitions."""
         topic = readers[0].topic
         others = ", and %d more of the topic's partitions are blocked" % (len(readers) - 1) if readers[1:] else ""
@@ -95,12 +88,10 @@ class OpenTransactions(object):
             self._warnings.warning(BLOCKED, topic, readers[0].partition, wait.offset, seconds, others, topic, key=topic)
 
 
-def _is_waiting(reader):
-    # type: (PartitionReader) -> bool
+def _is_waiting(reader: PartitionReader) -> bool:
     return bool(reader.is_blocked and not reader.paused)
 
 
-def _is_fetched(reader):
-    # type: (PartitionReader) -> bool
+def _is_fetched(reader: PartitionReader) -> bool:
     """Otherwise, the transaction may have ended unnoticed."""
     return reader.leader.loop is not None and bool(reader.leader.loop.knows_end(reader))

@@ -1,24 +1,19 @@
 """Keeps one partition waiting before its next record, while the others continue."""
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Optional  # noqa: F401
-
-    from kiel.consuming.fetcher import Fetcher  # noqa: F401
-    from kiel.consuming.partition import PartitionReader  # noqa: F401
+lazy from kiel.consuming.fetcher import Fetcher
+lazy from kiel.consuming.partition import PartitionReader
 
 
-class PartitionHold(object):
+class PartitionHold:
     """A reader's ``hold``. It is independent of ``pause()``, and a seek or a revocation ends it."""
 
-    def __init__(self, fetcher, reader):
-        # type: (Fetcher, PartitionReader) -> None
+    def __init__(self, fetcher: Fetcher, reader: PartitionReader) -> None:
         self._fetcher = fetcher
         self.reader = reader
-        self._bytes_kept = None  # type: Optional[int]  # set while the partition is blocked
+        self._bytes_kept: int | None = None  # set while the partition is blocked
         reader.hold = self
 
-    def block(self):
-        # type: () -> None
+    def block(self) -> None:
         """Neither deliver nor fetch the partition."""
         holds = self._fetcher.holds
         reader = self.reader
@@ -29,8 +24,7 @@ class PartitionHold(object):
         self._bytes_kept = reader.buffer.size
         holds.bytes_kept += self._bytes_kept
 
-    def unblock(self):
-        # type: () -> None
+    def unblock(self) -> None:
         if self._bytes_kept is None:
             return
         self._fetcher.holds.bytes_kept -= self._bytes_kept
@@ -39,8 +33,7 @@ class PartitionHold(object):
         self._fetcher.wake()
         self._fetcher.bells.ring(self.reader.topic)
 
-    def end(self):
-        # type: () -> None
+    def end(self) -> None:
         if self.reader.hold is self:
             self.unblock()
             self.reader.hold = None

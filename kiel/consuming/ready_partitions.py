@@ -1,12 +1,13 @@
 """Tracks which partitions have records or errors for the application, and wakes the calls that wait for them."""
 
 import collections
+from typing import TYPE_CHECKING
 
 from tornado.ioloop import IOLoop
 
 from kiel import clock
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if TYPE_CHECKING:
     from typing import Any, Callable, Dict, Optional, Tuple  # noqa: F401
 
     Topic = Optional[str]

@@ -1,10 +1,13 @@
 """Calls the application's deserializer and classifies its results and errors."""
 
+import asyncio
 import concurrent.futures
 import errno
 import itertools
 import socket
 import sys
+from collections.abc import Callable, Iterable
+from typing import Any
 
 from tornado import gen
 from tornado.concurrent import Future
@@ -14,17 +17,12 @@ from kiel import awaitable_results, callback_errors, futures
 from kiel.exc import Retry
 from kiel.protocol.records import convert, with_content
 from kiel.serde_interface import Serde
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.protocol.records import Record
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Iterable, List, Optional, Tuple, Union, final  # noqa: F401
+type Deserializer = Callable[[Any], Any]
+type Decoder = Callable[..., Any]  # (data, headers=None)
 
-    from kiel.background_tasks import BackgroundTasks  # noqa: F401
-    from kiel.protocol.records import Record  # noqa: F401
-
-    Deserializer = Callable[[Any], Any]
-    Decoder = Callable[..., Any]  # (data, headers=None)
-
-import asyncio
 
 # The timeout classes became aliases of TimeoutError only in Python 3.10 and 3.11.
 _NETWORK_ERRORS = (ConnectionError, TimeoutError, asyncio.TimeoutError, socket.timeout, socket.gaierror)
@@ -50,20 +48,20 @@ PREFETCH_RECORDS = 256
 _PLAIN_TYPES = frozenset((dict, list, tuple, bytes, str, int, float, bool, type(None)))
 
 
-def is_transient(error):
-    # type: (BaseException) -> bool
+def is_transient(error: BaseException) -> bool:
     """Whether a deserializer's error reports an outage rather than an invalid record."""
     if isinstance(error, _TRANSIENT):
         return True
     if isinstance(error, EnvironmentError):
         return error.errno in _UNREACHABLE_ERRNOS
     # Importing the module would slow down startup, and only a program that has imported it can raise its errors.
-    http_error = getattr(sys.modules.get("tornado.httpclient"), "HTTPClientError", ())  # type: Any
+    http_error: Any = getattr(sys.modules.get("tornado.httpclient"), "HTTPClientError", ())
     return isinstance(error, http_error) and error.code == _NO_HTTP_RESPONSE
 
 
-def deserialize(deserializer, raw_values, clock, slice_end):
-    # type: (Callable[[Any], Any], Any, Callable[[], float], float) -> Tuple[List[Any], Any]
+def deserialize(
+    deserializer: Callable[[Any], Any], raw_values: Any, clock: Callable[[], float], slice_end: float
+) -> tuple[list[Any], Any]:
     """Deserialize values in order until `slice_end`, an error or an awaitable result.
 
     Returns (values, obstacle). The obstacle is the next record's exception or awaitable, or None.
@@ -76,8 +74,7 @@ def deserialize(deserializer, raw_values, clock, slice_end):
     return values, obstacle
 
 
-def deserializer_error(raised):
-    # type: (BaseException) -> Exception
+def deserializer_error(raised: BaseException) -> Exception:
     """Return the error to classify for what a deserializer call raised. Re-raise KeyboardInterrupt and the like."""
     if isinstance(raised, callback_errors.CANCELLED):
         # A plain call cannot be cancelled itself, so it has read the result of a cancelled lookup.
@@ -87,31 +84,27 @@ def deserializer_error(raised):
     return raised
 
 
-def is_awaitable_result(value):
-    # type: (object) -> bool
+def is_awaitable_result(value: object) -> bool:
     return type(value) not in _PLAIN_TYPES and awaitable_results.is_awaitable(value)
 
 
-class RecordDeserializer(object):
+class RecordDeserializer:
     """A consumer's value and key deserializers. Each is a function or a Serde; without the latter, keys stay bytes."""
 
-    def __init__(self, deserializer, key_deserializer=None):
-        # type: (Deserializer, Optional[Deserializer]) -> None
+    def __init__(self, deserializer: Deserializer, key_deserializer: Deserializer | None = None) -> None:
         self.deserializer = deserializer
         self.key_deserializer = key_deserializer
         self.is_plain = key_deserializer is None and not isinstance(deserializer, Serde)
-        self._by_topic = {}  # type: Dict[str, Tuple[Decoder, Decoder]]
+        self._by_topic: dict[str, tuple[Decoder, Decoder]] = {}
 
-    def _decoders(self, topic):
-        # type: (str) -> Tuple[Decoder, Decoder]
+    def _decoders(self, topic: str) -> tuple[Decoder, Decoder]:
         """Return the functions of (data, headers) for the topic's keys and values."""
         if topic not in self._by_topic:
             keys = decoder_of(self.key_deserializer or bytes, topic, True)
             self._by_topic[topic] = keys, decoder_of(self.deserializer, topic, False)
         return self._by_topic[topic]
 
-    def record(self, raw):
-        # type: (Record) -> Union[Record, ChainedResult]
+    def record(self, raw: Record) -> Record | ChainedResult:
         """Return the deserialized Record, or an awaitable of it."""
         key = raw.key
         if key is not None and self.key_deserializer is not None:
@@ -120,26 +113,25 @@ class RecordDeserializer(object):
                 return ChainedResult(key, lambda key: self._with_key(raw, key))
         return self._with_key(raw, key)
 
-    def _with_key(self, raw, key):
-        # type: (Record, Any) -> Union[Record, ChainedResult]
+    def _with_key(self, raw: Record, key: Any) -> Record | ChainedResult:
         value = None if raw.value is None else self._decoders(raw.topic)[1](raw.value, raw.headers)
         if type(value) not in _PLAIN_TYPES and awaitable_results.is_awaitable(value):
             return ChainedResult(value, lambda value: with_content(raw, key, value))
         return with_content(raw, key, value)
 
-    def for_values(self, topic, values, headers):
-        # type: (str, List[Optional[bytes]], Optional[Iterable[Any]]) -> Tuple[Deserializer, Iterable[Any]]
+    def for_values(
+        self, topic: str, values: list[bytes | None], headers: Iterable[Any] | None
+    ) -> tuple[Deserializer, Iterable[Any]]:
         """Return the (function, inputs) with which `deserialize` decodes only the values. `headers` may be None."""
         decode = self._decoders(topic)[1]
         if headers is None:
             return decode, values
         return lambda pair: None if pair[0] is None else decode(*pair), zip(values, headers)
 
-    def prefetch(self, upcoming):
-        # type: (Iterable[Record]) -> List[Future[Any]]
+    def prefetch(self, upcoming: Iterable[Record]) -> list[Future[Any]]:
         """Request the schemas of a partition's next raw Records, and return the new Tasks."""
         records = list(itertools.islice(upcoming, PREFETCH_RECORDS))
-        requests = []  # type: List[Future[Any]]
+        requests: list[Future[Any]] = []
         topic = records[0].topic if records else None
         if isinstance(self.key_deserializer, Serde):
             requests += self.key_deserializer.prefetch([(each.key, each.headers) for each in records], True, topic)
@@ -148,8 +140,7 @@ class RecordDeserializer(object):
         return requests
 
 
-def decoder_of(deserializer, topic, is_key):
-    # type: (Deserializer, Optional[str], bool) -> Decoder
+def decoder_of(deserializer: Deserializer, topic: str | None, is_key: bool) -> Decoder:
     """Return ``decode(data, headers=None)`` for a Serde or a function."""
     if isinstance(deserializer, Serde):
         return deserializer.decoder(topic, is_key)
@@ -162,19 +153,16 @@ class ChainedResult(Future):  # type: ignore[type-arg]
     Unlike with a ``gen.coroutine``, cancelling it cancels the application's coroutine, and it ends when that does.
     """
 
-    def __init__(self, awaitable, function):
-        # type: (Any, Callable[[Any], Any]) -> None
-        super(ChainedResult, self).__init__()
+    def __init__(self, awaitable: Any, function: Callable[[Any], Any]) -> None:
+        super().__init__()
         self._is_cancelling = False
         self._wait(awaitable, function)
 
-    def _wait(self, awaitable, function):
-        # type: (Any, Callable[[Any], Any]) -> None
+    def _wait(self, awaitable: Any, function: Callable[[Any], Any]) -> None:
         self._step = RunningCallback(awaitable, None)
         self._step.future.add_done_callback(lambda _: self._continue(function))
 
-    def _continue(self, function):
-        # type: (Callable[[Any], Any]) -> None
+    def _continue(self, function: Callable[[Any], Any]) -> None:
         result, error = self._step.outcome()
         if self._is_cancelling:
             Future.cancel(self)
@@ -195,50 +183,43 @@ class ChainedResult(Future):  # type: ignore[type-arg]
         else:
             self.set_result(result)
 
-    def cancel(self, *args, **kwargs):
-        # type: (*Any, **Any) -> bool
+    def cancel(self, *args: Any, **kwargs: Any) -> bool:
         self._is_cancelling = True
         return self._step.cancel() or Future.cancel(self)
 
 
-def is_shared(awaitable):
-    # type: (object) -> bool
+def is_shared(awaitable: object) -> bool:
     """Whether it is a Future from the application. Others may be waiting for that, so kiel never cancels it."""
     return gen.is_future(awaitable) and not isinstance(awaitable, ChainedResult)
 
 
-def cancelled_outcome():
-    # type: () -> Tuple[None, Exception]
+def cancelled_outcome() -> tuple[None, Exception]:
     """Return the (result, error) of an awaitable that the application cancelled, which is never the record's fault."""
     return None, Retry("its result was cancelled")
 
 
-class RunningCallback(object):
+class RunningCallback:
     """The awaitable that a deserializer or ``on_error`` returned, running as ``future``."""
 
-    def __init__(self, awaitable, tasks):
-        # type: (Any, Optional[BackgroundTasks]) -> None
+    def __init__(self, awaitable: Any, tasks: BackgroundTasks | None) -> None:
         self.future = awaitable_results.as_future(awaitable)
         self._is_own_task = not is_shared(awaitable)
         self._tasks = tasks
 
-    def outcome(self):
-        # type: () -> Tuple[Any, Optional[Exception]]
+    def outcome(self) -> tuple[Any, Exception | None]:
         """Return (result, None) or (None, error) of the completed callback."""
         if self.future.cancelled():
             return cancelled_outcome()
-        error = self.future.exception()  # type: Any
+        error: Any = self.future.exception()
         return (self.future.result(), None) if error is None else (None, error)
 
-    def abandon(self):
-        # type: () -> None
+    def abandon(self) -> None:
         """Discard the outcome. A task is cancelled, unless it is the caller, and ``close()`` waits for it."""
         futures.keep_quiet(self.future)
         if self.cancel() and self._tasks is not None:
             self._tasks.when_ended(self.future, lambda _: None)
 
-    def cancel(self):
-        # type: () -> bool
+    def cancel(self) -> bool:
         """Cancel a task that kiel created, unless it is the caller. Return whether it was cancelled."""
         future = self.future
         return self._is_own_task and future is not asyncio.current_task(future.get_loop()) and future.cancel()

@@ -1,42 +1,35 @@
 """Remembers the retained offsets that out-of-range resets have skipped, so that ``stop_at()`` can report them."""
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Dict, Tuple  # noqa: F401
+from collections.abc import Callable
 
-    from kiel.consuming.partition import PartitionReader  # noqa: F401
+lazy from kiel.consuming.partition import PartitionReader
 
 
-class ResetGaps(object):
+class ResetGaps:
     """A gap outlives its reader, because the reset can precede both ``stop_at()`` and a rebalance."""
 
-    def __init__(self):
-        # type: () -> None
-        self._gaps = {}  # type: Dict[str, Dict[int, Tuple[int, int]]]  # {topic: {partition: (first, end)}}
+    def __init__(self) -> None:
+        self._gaps: dict[str, dict[int, tuple[int, int]]] = {}  # {topic: {partition: (first, end)}}
 
-    def add(self, topic, partition, first, end):
-        # type: (str, int, int, int) -> None
+    def add(self, topic: str, partition: int, first: int, end: int) -> None:
         """The offsets from `first` to before `end` were skipped."""
         if first < end:
             self._gaps.setdefault(topic, {})[partition] = first, end
 
-    def discard(self, topic, partition):
-        # type: (str, int) -> None
+    def discard(self, topic: str, partition: int) -> None:
         """The application has chosen another position."""
         self._gaps.get(topic, {}).pop(partition, None)
 
-    def forget(self, topic):
-        # type: (str) -> None
+    def forget(self, topic: str) -> None:
         self._gaps.pop(topic, None)
 
-    def begin_range(self, topic, readers):
-        # type: (str, Dict[int, PartitionReader]) -> None
+    def begin_range(self, topic: str, readers: dict[int, PartitionReader]) -> None:
         """A new range excludes the gaps that the consumer has read beyond, and those of other members' partitions."""
         for partition, (first, end) in self._gaps.pop(topic, {}).items():
             if partition in readers and (readers[partition].position or 0) <= end:
                 self.add(topic, partition, first, end)
 
-    def end_range(self, topic, limit):
-        # type: (str, Callable[[int], int]) -> Dict[int, int]
+    def end_range(self, topic: str, limit: Callable[[int], int]) -> dict[int, int]:
         """Return {partition: first skipped offset} before each partition's `limit`. The next range gets the rest."""
         skipped = {}
         for partition, (first, end) in self._gaps.pop(topic, {}).items():

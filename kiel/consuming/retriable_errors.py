@@ -5,9 +5,7 @@ The error table applies, except for two codes that mean something different to a
 
 from kiel.exc import BrokerConnectionError, BrokerError
 from kiel.protocol import errors
-
-if False:  # Python 2.7 has no typing module.
-    from kiel.exc import KielError  # noqa: F401
+lazy from kiel.exc import KielError
 
 # Retriable here: reads have no side effects, and the next request may succeed.
 UNKNOWN_SERVER_ERROR = errors.named("UNKNOWN_SERVER_ERROR").code
@@ -17,8 +15,7 @@ UNKNOWN_SERVER_ERROR = errors.named("UNKNOWN_SERVER_ERROR").code
 CORRUPT_MESSAGE = errors.named("CORRUPT_MESSAGE").code
 
 
-def passes(error):
-    # type: (KielError) -> bool
+def passes(error: KielError) -> bool:
     """Whether to retry the request without reporting the error to the application."""
     if isinstance(error, BrokerError):
         return error.retriable or error.code == UNKNOWN_SERVER_ERROR

@@ -2,29 +2,26 @@
 
 import functools
 import itertools
+from collections.abc import Callable, Iterable
+from typing import Any
+lazy import datetime
 
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel import futures
 from kiel.consuming.subclass_overrides import SLOW_SECONDS
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.consuming.assignment import Assignment
+lazy from kiel.consuming.consumer_interface import Consumer
+lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    import datetime  # noqa: F401
-    from typing import Any, Callable, Dict, Iterable, List, Optional, Set, Tuple, Union  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.background_tasks import BackgroundTasks  # noqa: F401
-    from kiel.consuming.assignment import Assignment  # noqa: F401
-    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
-    from kiel.consuming.partition import PartitionReader  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
-
-    Start = Union[int, datetime.datetime, datetime.timedelta, None]
-    OnStarted = Callable[[List[PartitionReader]], object]
+type Start = int | datetime.datetime | datetime.timedelta | None
+type OnStarted = Callable[[list[PartitionReader]], object]
 
 
-class StartingPartitions(object):
+class StartingPartitions:
     """Runs one ``determine_offsets`` per topic at a time.
 
     ``steps`` is {topic: the readers that its running call covers}. A reader that starts meanwhile waits for the next
@@ -34,38 +31,33 @@ class StartingPartitions(object):
     ``running_commit`` is the Future of a running one, and it does not begin while there are ``steps``.
     """
 
-    def __init__(self, consumer, tasks, assignment):
-        # type: (Consumer, BackgroundTasks, Assignment) -> None
+    def __init__(self, consumer: Consumer, tasks: BackgroundTasks, assignment: Assignment) -> None:
         self._consumer = consumer
         self._tasks = tasks
         self._assignment = assignment
-        self.steps = {}  # type: Dict[str, Set[PartitionReader]]
-        self.running_commit = None  # type: Optional[Future[None]]
-        self._queued = {}  # type: Dict[str, Set[PartitionReader]]
-        self._running = {}  # type: Dict[str, Future[None]]
-        self._retrying = set()  # type: Set[str]
-        self._postponed = {}  # type: Dict[PartitionReader, Tuple[int, Optional[int]]]
+        self.steps: dict[str, set[PartitionReader]] = {}
+        self.running_commit: Future[None] | None = None
+        self._queued: dict[str, set[PartitionReader]] = {}
+        self._running: dict[str, Future[None]] = {}
+        self._retrying: set[str] = set()
+        self._postponed: dict[PartitionReader, tuple[int, int | None]] = {}
 
-    def partitions(self):
-        # type: () -> Set[TP]
+    def partitions(self) -> set[TP]:
         """Return the starting partitions."""
         readers = itertools.chain.from_iterable(held.values() for held in self._assignment.fetcher.readers.values())
         return {(each.topic, each.partition) for each in readers if each.progress.is_starting}
 
-    def live(self, readers):
-        # type: (Iterable[PartitionReader]) -> List[PartitionReader]
+    def live(self, readers: Iterable[PartitionReader]) -> list[PartitionReader]:
         """Return those of `readers` that have not been revoked."""
         return [each for each in readers if self._assignment.reader((each.topic, each.partition)) is each]
 
-    def postpone(self, reader, offset, timestamp):
-        # type: (PartitionReader, int, Optional[int]) -> bool
+    def postpone(self, reader: PartitionReader, offset: int, timestamp: int | None) -> bool:
         """Keep a looked-up offset from being committed while an override may replace it. Returns whether it is kept."""
         if reader.progress.is_starting:
             self._postponed[reader] = offset, timestamp
         return bool(reader.progress.is_starting)
 
-    def release(self, readers):
-        # type: (Iterable[PartitionReader]) -> None
+    def release(self, readers: Iterable[PartitionReader]) -> None:
         """Let these readers fetch."""
         for reader in readers:
             reader.progress.set_starting(False)
@@ -77,13 +69,11 @@ class StartingPartitions(object):
         self._postponed = {each: self._postponed[each] for each in self.live(self._postponed)}
         self._assignment.fetcher.wake()
 
-    def queue(self, topic, readers):
-        # type: (str, Iterable[PartitionReader]) -> None
+    def queue(self, topic: str, readers: Iterable[PartitionReader]) -> None:
         """Include starting readers in the topic's next call."""
         self._queued.setdefault(topic, set()).update(readers)
 
-    def attempt(self, topic, start, then):
-        # type: (str, Start, OnStarted) -> Future[None]
+    def attempt(self, topic: str, start: Start, then: OnStarted) -> Future[None]:
         """Call ``determine_offsets`` unless it is running, and return a Future.
 
         On success, the queued readers are released and passed to `then`, which positions the ones that need it.
@@ -93,21 +83,18 @@ class StartingPartitions(object):
             self._tasks.when_ended(self._running[topic], lambda ended: self._forget(topic, ended))
         return self._running[topic]
 
-    def next_step_end(self):
-        # type: () -> Future[None]
+    def next_step_end(self) -> Future[None]:
         """Return a Future that resolves when a running call ends or the consumer begins to close."""
         pause = self._tasks.sleep_unless_closing(SLOW_SECONDS)
         self._running[next(iter(self.steps))].add_done_callback(functools.partial(futures.resolve, pause))
         return pause
 
-    def _forget(self, topic, ended):
-        # type: (str, Future[None]) -> None
+    def _forget(self, topic: str, ended: Future[None]) -> None:
         if self._running.get(topic) is ended:
             del self._running[topic]
 
     @gen.coroutine
-    def _attempt(self, topic, start, then):
-        # type: (str, Start, OnStarted) -> Any
+    def _attempt(self, topic: str, start: Start, then: OnStarted) -> Any:
         readers = set(self.live(self._queued.pop(topic, ())))
         self.steps[topic] = readers
         try:
@@ -126,16 +113,14 @@ class StartingPartitions(object):
             self.release(started)
             then(started)
 
-    def start(self, topic, start, then, report):
-        # type: (str, Start, OnStarted, Callable[[Exception], None]) -> None
+    def start(self, topic: str, start: Start, then: OnStarted, report: Callable[[Exception], None]) -> None:
         """Repeat ``attempt`` in the background until no reader is queued. Each error goes to `report`."""
         if topic not in self._retrying:
             self._retrying.add(topic)
             self._tasks.spawn(self._retry(topic, start, then, report))
 
     @gen.coroutine
-    def _retry(self, topic, start, then, report):
-        # type: (str, Start, OnStarted, Callable[[Exception], None]) -> Any
+    def _retry(self, topic: str, start: Start, then: OnStarted, report: Callable[[Exception], None]) -> Any:
         failures = 0
         while self.live(self._queued.get(topic, ())) and not self._consumer.closing:
             try:

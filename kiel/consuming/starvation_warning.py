@@ -1,12 +1,10 @@
 """Reports a loop that calls several topics in turn, and so makes one topic's backlog wait for the idle ones."""
 
+from collections.abc import Iterable
+
 from kiel import clock, escaping
 from kiel.log_once import LogOnce
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Iterable, Set  # noqa: F401
-
-    from kiel.consuming.fetcher import Fetcher  # noqa: F401
+lazy from kiel.consuming.fetcher import Fetcher
 
 log = escaping.logger(__name__)
 
@@ -19,26 +17,23 @@ STARVED = (
 )
 
 
-class _Backlog(object):
-    def __init__(self):
-        # type: () -> None
+class _Backlog:
+    def __init__(self) -> None:
         self.since = clock.now()
         self.waited = 0.0
-        self.idle_topics = set()  # type: Set[str]  # whose calls have timed out since this topic's last batch
-        self.ends = {}  # type: Dict[int, int]  # the end offsets after the previous round
+        self.idle_topics: set[str] = set()  # whose calls have timed out since this topic's last batch
+        self.ends: dict[int, int] = {}  # the end offsets after the previous round
 
 
-class StarvationWarning(object):
+class StarvationWarning:
     """Follows the calls that name a topic. Only calls that alternate without overlapping count as one loop."""
 
-    def __init__(self, fetcher):
-        # type: (Fetcher) -> None
+    def __init__(self, fetcher: Fetcher) -> None:
         self._fetcher = fetcher
-        self._backlogs = {}  # type: Dict[str, _Backlog]
+        self._backlogs: dict[str, _Backlog] = {}
         self._log_once = LogOnce(log)
 
-    def timed_out(self, topic, seconds):
-        # type: (str, float) -> None
+    def timed_out(self, topic: str, seconds: float) -> None:
         """A call has returned no records after `seconds`."""
         self._backlogs.pop(topic, None)
         for name, backlog in list(self._backlogs.items()):
@@ -49,8 +44,7 @@ class StarvationWarning(object):
                 backlog.idle_topics.add(topic)
                 backlog.waited += seconds
 
-    def delivered(self, topic, partitions, was_concurrent):
-        # type: (str, Iterable[int], bool) -> None
+    def delivered(self, topic: str, partitions: Iterable[int], was_concurrent: bool) -> None:
         """A call has returned records of `partitions`. It `was_concurrent` if it began during another call."""
         if was_concurrent or not self._has_backlog(topic, partitions):
             self._backlogs.pop(topic, None)
@@ -62,16 +56,14 @@ class StarvationWarning(object):
             self._check(topic, backlog)
             backlog.idle_topics.clear()
 
-    def _has_backlog(self, topic, partitions):
-        # type: (str, Iterable[int]) -> bool
+    def _has_backlog(self, topic: str, partitions: Iterable[int]) -> bool:
         readers = self._fetcher.readers.get(topic, {})
         for partition in partitions:
             if partition in readers and readers[partition].lag:
                 return True
         return bool(self._fetcher.has_buffered(topic))
 
-    def _check(self, topic, backlog):
-        # type: (str, _Backlog) -> None
+    def _check(self, topic: str, backlog: _Backlog) -> None:
         readers = self._fetcher.readers.get(topic, {}).values()
         active = [each for each in readers if not (each.paused or each.position is None)]
         # Records also arrive during a call, so a loop keeps up if it reaches the previous round's end offsets.

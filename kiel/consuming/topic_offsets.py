@@ -1,36 +1,38 @@
 """Looks up the offsets of one topic's partitions, for `start`, seeks and bounds."""
 
+from collections.abc import Callable, Iterable
+from typing import Any
+
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel.consuming.standalone_assignment import MIN_METADATA_WAIT_MS
 from kiel.exc import DeadlineError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Iterable, Optional  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
+lazy from kiel.consuming.consumer_interface import Consumer
 
 
-class TopicOffsets(object):
+class TopicOffsets:
     """A timestamp is in milliseconds, EARLIEST or LATEST.
 
     :param find_offsets: the consumer's ListOffsets lookup, with retries
     :param listed: the partitions of a manual assignment, to which ``find_all`` is limited
     """
 
-    def __init__(self, consumer, topic, find_offsets, listed=None):
-        # type: (Consumer, str, Callable[..., Future[Any]], Optional[Iterable[int]]) -> None
+    def __init__(
+        self,
+        consumer: Consumer,
+        topic: str,
+        find_offsets: Callable[..., Future[Any]],
+        listed: Iterable[int] | None = None,
+    ) -> None:
         self.topic = topic
         self._consumer = consumer
         self._find_offsets = find_offsets
         self._listed = listed
 
     @gen.coroutine
-    def partitions(self):
-        # type: () -> Any
+    def partitions(self) -> Any:
         """Refresh the metadata, and return the topic's partitions."""
         consumer = self._consumer
         cluster = consumer.cluster
@@ -44,15 +46,13 @@ class TopicOffsets(object):
         return partitions
 
     @gen.coroutine
-    def confirmed_partitions(self):
-        # type: () -> Any
+    def confirmed_partitions(self) -> Any:
         """Like ``partitions``, for a caller that relies on the end offsets of their leaders."""
         yield self.partitions()
         return (yield self._consumer.cluster.confirm_leaders(self.topic, self._consumer.api_timeout_ms))
 
     @gen.coroutine
-    def find_all(self, timestamp):
-        # type: (int) -> Any
+    def find_all(self, timestamp: int) -> Any:
         """Like ``find``, for every partition that the topic has now.
 
         LATEST is the high watermark here, because acknowledged records can follow an open transaction.
@@ -66,8 +66,7 @@ class TopicOffsets(object):
         return (yield self.find(partitions, timestamp, uncommitted=True))
 
     @gen.coroutine
-    def find(self, partitions, timestamp, in_part=False, uncommitted=False):
-        # type: (Iterable[int], int, bool, bool) -> Any
+    def find(self, partitions: Iterable[int], timestamp: int, in_part: bool = False, uncommitted: bool = False) -> Any:
         """Return {partition: offset of its first record at or after `timestamp`, or else its end}.
 
         With `in_part`, the result omits the partitions whose leader is unreachable. Without `uncommitted`, LATEST

@@ -4,15 +4,13 @@ A GroupedConsumer without `topics` is assigned partitions of every topic in the 
 finds a position for the others, so that a later first call misses nothing. It does not fetch, commit or monitor them.
 """
 
+from collections.abc import Callable, Iterable
+
 from kiel import clock
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Dict, Iterable, List, Optional, Set, Union  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
 
 
-class UsedTopics(object):
+class UsedTopics:
     """A topic of None stands for a call without a topic.
 
     - ``is_on_demand``: the application passed no `topics`
@@ -22,28 +20,25 @@ class UsedTopics(object):
     - ``on_consume`` are called with the topic of each consume call
     """
 
-    def __init__(self, group):
-        # type: (GroupContext) -> None
+    def __init__(self, group: GroupContext) -> None:
         self._group = group
         self._subscription = group.subscription
         self.is_on_demand = False
-        self.read_at = {}  # type: Dict[Optional[str], Optional[float]]
-        self.read_by_others = set()  # type: Set[str]
-        self.on_change = []  # type: List[Callable[[], None]]
-        self.on_consume = []  # type: List[Callable[[Optional[str]], None]]
-        self._stored = set()  # type: Set[str]  # topics whose starts are committed even if they are not in use
+        self.read_at: dict[str | None, float | None] = {}
+        self.read_by_others: set[str] = set()
+        self.on_change: list[Callable[[], None]] = []
+        self.on_consume: list[Callable[[str | None], None]] = []
+        self._stored: set[str] = set()  # topics whose starts are committed even if they are not in use
         self._subscription.consumed = self._consumed
 
-    def _consumed(self):
-        # type: () -> Set[str]
+    def _consumed(self) -> set[str]:
         calls = self._group.assignment.calls
         # A call without a topic is also listed under the topic that it is delivering.
         running = {topic for topic, call in calls.items() if call is not calls.get(None)}
         ended = {topic for topic, ended_at in self.read_at.items() if ended_at is not None}
         return {topic for topic in running | ended if topic is not None}
 
-    def includes(self, topic):
-        # type: (str) -> bool
+    def includes(self, topic: str) -> bool:
         """Whether the topic is in use."""
         if not self.is_on_demand or topic in self.read_at:
             return True
@@ -55,12 +50,10 @@ class UsedTopics(object):
         return uses_all and bool(self._subscription.covers(topic))
 
     @property
-    def is_empty(self):
-        # type: () -> bool
+    def is_empty(self) -> bool:
         return self.is_on_demand and self._subscription.is_all and not self.read_at
 
-    def is_monitored(self, topic):
-        # type: (str) -> bool
+    def is_monitored(self, topic: str) -> bool:
         """Whether the liveness probe expects this member to read the topic.
 
         A member that uses only some of the group's topics may be the other version in a rolling deploy. A restart
@@ -70,8 +63,7 @@ class UsedTopics(object):
             return topic in self.read_by_others
         return self.includes(topic)
 
-    def missing(self):
-        # type: () -> List[str]
+    def missing(self) -> list[str]:
         """Return the requested topics that the cluster does not list. The Subscription looks for those in `topics`."""
         subscription = self._subscription
         if subscription.awaits_metadata:
@@ -84,8 +76,7 @@ class UsedTopics(object):
         only_matched = self._group.client.cluster.naming.avoided(missing)
         return [topic for topic in missing if topic not in only_matched]
 
-    def is_requested(self, topic, since):
-        # type: (str, float) -> bool
+    def is_requested(self, topic: str, since: float) -> bool:
         """Whether the topic has a consume loop, a running call, or a call that has ended since that time."""
         assignment = self._group.assignment
         if topic in assignment.loops or topic in assignment.calls:
@@ -93,28 +84,24 @@ class UsedTopics(object):
         ended_at = self.read_at.get(topic)
         return ended_at is not None and ended_at >= since
 
-    def published(self):
-        # type: () -> Union[List[str], bool]
+    def published(self) -> list[str] | bool:
         """Return the topics in use for the member's znode, or True for all of its subscription."""
         if not (self.is_on_demand and self._subscription.is_all) or None in self.read_at:
             return True
         return sorted(topic for topic in self.read_at if topic is not None)
 
-    def use(self, topic):
-        # type: (Optional[str]) -> None
+    def use(self, topic: str | None) -> None:
         """The application reads, seeks or commits the topic."""
         if topic not in self.read_at:
             self.read_at[topic] = None
             self._subscription.note_use(topic)
             self.start(self._group.assignment.topics if topic is None else [topic])
 
-    def call_ended(self, topic):
-        # type: (Optional[str]) -> None
+    def call_ended(self, topic: str | None) -> None:
         if topic in self.read_at:
             self.read_at[topic] = clock.now()
 
-    def start(self, topics):
-        # type: (Iterable[str]) -> None
+    def start(self, topics: Iterable[str]) -> None:
         """Begin to fetch and commit those of these topics that have come into use."""
         group = self._group
         if not self.is_on_demand or group.member is None or group.client.closing:
@@ -124,13 +111,11 @@ class UsedTopics(object):
         for listener in self.on_change:
             listener()
 
-    def stores_start(self, topic):
-        # type: (str) -> bool
+    def stores_start(self, topic: str) -> bool:
         """Whether auto commit stores the topic's start positions."""
         return topic in self._stored or self.includes(topic)
 
-    def store_starts(self, topics):
-        # type: (Iterable[str]) -> None
+    def store_starts(self, topics: Iterable[str]) -> None:
         """Commit the start positions of these topics although they are not in use, because "latest" needs them."""
         if self._group.client.auto_offset_reset == "earliest":
             return
@@ -139,8 +124,7 @@ class UsedTopics(object):
         readers = self._group.assignment.fetcher.readers
         self._group.starts.store([(topic, each) for topic in sorted(added) for each in readers.get(topic, ())])
 
-    def retain(self, is_kept):
-        # type: (Callable[[str], bool]) -> None
+    def retain(self, is_kept: Callable[[str], bool]) -> None:
         """Discard the state of deleted and unsubscribed topics."""
         calls = self._group.assignment.calls
         for topic in list(self.read_at):

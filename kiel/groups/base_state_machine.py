@@ -6,33 +6,31 @@ Times are in seconds on a monotonic clock.
 """
 
 import collections
+from collections.abc import Callable, Collection
+from typing import TypeVar
 
 from kiel.exc import BrokerConnectionError, BrokerError, RebalanceError, text_of
 from kiel.groups import verdict
 from kiel.groups.actions import Note, Revoke, Tell, Warn
 from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol import errors
+lazy from kiel.groups import events
+lazy from kiel.groups.actions import (
+    Assign,
+    FindCoordinator,
+    SendGroupHeartbeat,
+    SendHeartbeat,
+    SendJoin,
+    SendLeave,
+    SendSync,
+)
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Collection, Dict, FrozenSet, List, Optional, Tuple, TypeVar, Union  # noqa: F401
-
-    from kiel.groups import events  # noqa: F401
-    from kiel.groups.actions import (  # noqa: F401
-        Assign,
-        FindCoordinator,
-        SendGroupHeartbeat,
-        SendHeartbeat,
-        SendJoin,
-        SendLeave,
-        SendSync,
-    )
-    from kiel.type_aliases import TP  # noqa: F401
-
-    Event = Tuple[object, ...]  # any class in kiel.groups.events
-    Action = Tuple[object, ...]  # any class in kiel.groups.actions
-    RequestAction = Union[FindCoordinator, SendJoin, SendSync, SendHeartbeat, SendGroupHeartbeat, SendLeave]
-    A = TypeVar("A", bound=Action)
-    M = TypeVar("M", bound="BaseStateMachine")
+type Event = tuple[object, ...]  # any class in kiel.groups.events
+type Action = tuple[object, ...]  # any class in kiel.groups.actions
+type RequestAction = FindCoordinator | SendJoin | SendSync | SendHeartbeat | SendGroupHeartbeat | SendLeave
+A = TypeVar("A", bound="Action")
+M = TypeVar("M", bound="BaseStateMachine")
 
 LEAST_PAUSE = 0.1  # between two requests of one kind
 RESTART_SECONDS = 1.0  # between a raised error and the next attempt to join
@@ -53,7 +51,7 @@ Settings.__new__.__defaults__ = (0,)
 Triggers = collections.namedtuple("Triggers", "poll poll_timeout left")
 
 
-class BaseStateMachine(object):
+class BaseStateMachine:
     """Tracks the session, the poll interval, retries and departure. Public attributes are read-only.
 
     ``coordinator`` is a broker id or None. ``generation`` is -1 outside the group. ``owned`` is a set of
@@ -63,27 +61,26 @@ class BaseStateMachine(object):
     A subclass supplies ``transitions``, {(state, trigger): next state}, and the other class attributes.
     """
 
-    transitions = {}  # type: Dict[Tuple[str, str], str]
+    transitions: dict[tuple[str, str], str] = {}
     triggers = Triggers("", "", "")
-    joining_states = ()  # type: Tuple[str, ...]
-    assigned_states = ()  # type: Tuple[str, ...]  # the member has an assignment and may commit
+    joining_states: tuple[str, ...] = ()
+    assigned_states: tuple[str, ...] = ()  # the member has an assignment and may commit
     draining_state = ""  # a revocation waits for the application's batch
-    giving_up = frozenset()  # type: FrozenSet[TP]  # the partitions that await revocation
+    giving_up: frozenset[TP] = frozenset()  # the partitions that await revocation
 
-    def __init__(self, settings):
-        # type: (Settings) -> None
+    def __init__(self, settings: Settings) -> None:
         self.settings = settings
         # A driver that tracks the application's work by partition replaces this rule.
-        self.allows_revocation = lambda tps, is_polling: is_polling  # type: Callable[[FrozenSet[TP], bool], bool]
+        self.allows_revocation: Callable[[frozenset[TP], bool], bool] = lambda tps, is_polling: is_polling
         self.state = "idle"
-        self.coordinator = None  # type: Optional[int]
+        self.coordinator: int | None = None
         self.member_id = ""
         self.generation = -1
-        self.owned = frozenset()  # type: FrozenSet[TP]
+        self.owned: frozenset[TP] = frozenset()
         self.is_in_doubt = False
         self.has_joined = False
-        self.heartbeat_answered_at = None  # type: Optional[float]
-        self.error = None  # type: Optional[Exception]
+        self.heartbeat_answered_at: float | None = None
+        self.error: Exception | None = None
         self.now = float("-inf")
         self.is_subscribed = settings.topics is not None
         self._topics = frozenset(settings.topics or ())
@@ -92,9 +89,9 @@ class BaseStateMachine(object):
         self._tries = 0
         self._failures = 0
         self._attempt = 0
-        self._request = None  # type: Optional[RequestAction]  # the request in flight
-        self._task = None  # type: Union[Assign, Revoke, None]  # the local action in progress
-        self._sent_at = {}  # type: Dict[object, float]  # by action class
+        self._request: RequestAction | None = None  # the request in flight
+        self._task: Assign | Revoke | None = None  # the local action in progress
+        self._sent_at: dict[object, float] = {}  # by action class
         self._send_at = float("-inf")
         self._restart_at = self._send_at
         self._leave_by = self._send_at
@@ -102,13 +99,12 @@ class BaseStateMachine(object):
         self._is_delay_logged = False
         self._renewed_until = float("-inf")
         self._rebalanced_at = self._renewed_until
-        self._poll_deadline = None  # type: Optional[float]  # None while the application waits for records
+        self._poll_deadline: float | None = None  # None while the application waits for records
         self._is_idle = False  # only while ApplicationIdle is handled
-        self._departure = None  # type: Optional[str]  # the trigger of a pending departure
-        self._actions = []  # type: List[Action]
+        self._departure: str | None = None  # the trigger of a pending departure
+        self._actions: list[Action] = []
 
-    def handle(self, now, event):
-        # type: (float, Event) -> List[Action]
+    def handle(self, now: float, event: Event) -> list[Action]:
         """Apply `event` and return the actions to perform."""
         self.now = now
         self._actions = []
@@ -121,8 +117,7 @@ class BaseStateMachine(object):
         return self._actions
 
     @property
-    def deadline(self):
-        # type: () -> Optional[float]
+    def deadline(self) -> float | None:
         """When the next Tick is due, or None."""
         times = [self._request_deadline(), self.session_ends]
         if self._is_poll_timer_running():
@@ -133,74 +128,61 @@ class BaseStateMachine(object):
         return min(known) if known else None
 
     @property
-    def session_ends(self):
-        # type: () -> Optional[float]
+    def session_ends(self) -> float | None:
         """When the owned partitions come into doubt unless the coordinator responds, or None."""
         return self._renewed_until if self.owned and not self.is_in_doubt else None
 
-    def is_session_valid(self, now):
-        # type: (float) -> bool
+    def is_session_valid(self, now: float) -> bool:
         """Whether the coordinator has responded recently enough that it cannot have expired the session."""
         return now < self._renewed_until
 
     @property
-    def keeps_place(self):
-        # type: () -> bool
+    def keeps_place(self) -> bool:
         """Whether the coordinator keeps the member's partitions for its return (KIP-345)."""
         return bool(self.settings.static and self.is_subscribed)
 
     @property
-    def is_settled(self):
-        # type: () -> bool
+    def is_settled(self) -> bool:
         """Whether the member has an assignment."""
         return self.state in self.assigned_states
 
     @property
-    def outstanding(self):
-        # type: () -> List[Union[RequestAction, Assign, Revoke]]
+    def outstanding(self) -> list[RequestAction | Assign | Revoke]:
         """The actions whose results are awaited."""
         return [action for action in (self._request, self._task) if action is not None]
 
     # -- supplied by each protocol
 
-    def _apply(self, event):
-        # type: (Event) -> None
+    def _apply(self, event: Event) -> None:
         raise NotImplementedError
 
-    def _move(self, trigger):
-        # type: (str) -> None
+    def _move(self, trigger: str) -> None:
         raise NotImplementedError
 
-    def _settle(self):
-        # type: () -> None
+    def _settle(self) -> None:
         """Make the transitions that need no event, and start the actions that are due."""
         raise NotImplementedError
 
-    def _request_deadline(self):
-        # type: () -> Optional[float]
+    def _request_deadline(self) -> float | None:
         raise NotImplementedError
 
-    def _send_leave(self):
-        # type: () -> None
+    def _send_leave(self) -> None:
         """Leave without waiting for the response."""
         raise NotImplementedError
 
     # -- the session
 
-    def _act(self, kind, *details):
-        # type: (Callable[..., A], *object) -> A
+    def _act(self, kind: Callable[..., A], *details: object) -> A:
         self._attempt += 1
         action = kind(self._attempt, *details)
         self._actions.append(action)
         return action
 
-    def _ask(self, kind, *details):
-        # type: (Callable[..., RequestAction], *object) -> None
+    def _ask(self, kind: Callable[..., RequestAction], *details: object) -> None:
         self._request = self._act(kind, *details)
         self._sent_at[kind] = self.now
 
-    def _follow(self, conditions):
-        # type: (M, Dict[str, Tuple[str, Callable[[M], bool]]]) -> None
+    def _follow(self: M, conditions: dict[str, tuple[str, Callable[[M], bool]]]) -> None:
         """Make the transitions of {state: (trigger, condition)} while their conditions hold."""
         while self.state in conditions:
             trigger, condition = conditions[self.state]
@@ -208,20 +190,17 @@ class BaseStateMachine(object):
                 break
             self._move(trigger)
 
-    def _coordinator_found(self, event):
-        # type: (events.CoordinatorFound) -> None
+    def _coordinator_found(self, event: events.CoordinatorFound) -> None:
         self._request = None
         self.coordinator = event.broker_id
         self._send_at = self.now
         self._move("coordinator found")
 
-    def _heartbeat_pause(self, sent):
-        # type: (float) -> float
+    def _heartbeat_pause(self, sent: float) -> float:
         recently_rebalanced = sent - self._rebalanced_at < RECENT_REBALANCE_SECONDS
         return float(self.settings.rebalance_check if recently_rebalanced else self.settings.heartbeat_interval)
 
-    def _watch_session(self):
-        # type: () -> None
+    def _watch_session(self) -> None:
         was_in_doubt = self.is_in_doubt
         self.is_in_doubt = bool(self.owned) and not self.is_session_valid(self.now)
         if self.is_in_doubt and not was_in_doubt:
@@ -230,21 +209,18 @@ class BaseStateMachine(object):
             text = "group %s: the coordinator confirmed this member; resuming delivery"
             self._actions.append(Note(text % self.settings.group))
 
-    def _suspend(self):
-        # type: () -> None
+    def _suspend(self) -> None:
         text = "group %s: no response from the coordinator for %g s; delivery is paused until it responds"
         self._actions.append(Warn(text % (self.settings.group, self.settings.session_timeout)))
 
     # -- the application
 
-    def _start(self, event):
-        # type: (events.Start) -> None
+    def _start(self, event: events.Start) -> None:
         self._application_took(event)
         if self.is_subscribed:
             self._move("start")
 
-    def _subscription_changed(self, event):
-        # type: (events.SubscriptionChanged) -> None
+    def _subscription_changed(self, event: events.SubscriptionChanged) -> None:
         was_subscribed = self.is_subscribed
         self.is_subscribed = event.topics is not None
         self._topics = frozenset(event.topics or ())
@@ -260,48 +236,39 @@ class BaseStateMachine(object):
             # The error may have concerned a removed topic.
             self._move(self.triggers.poll)
 
-    def is_assigned_for(self, topics):
-        # type: (Collection[str]) -> bool
+    def is_assigned_for(self, topics: Collection[str]) -> bool:
         """Whether the member has an assignment that was made for these topics."""
         return self.is_settled and self._topics == frozenset(topics) and self._is_assignment_current()
 
-    def latest_assignment(self):
-        # type: () -> Tuple[FrozenSet[str], FrozenSet[TP]]
+    def latest_assignment(self) -> tuple[frozenset[str], frozenset[TP]]:
         """Return the subscription that the coordinator knew at the latest assignment, and that assignment."""
         raise NotImplementedError
 
-    def _is_assignment_current(self):
-        # type: () -> bool
+    def _is_assignment_current(self) -> bool:
         raise NotImplementedError
 
-    def _may_rejoin(self):
-        # type: () -> bool
+    def _may_rejoin(self) -> bool:
         may_rejoin = self.is_subscribed and (self._is_polling() or self._has_resubscribed)
         self._has_resubscribed = False
         return may_rejoin
 
-    def _application_back(self, event):
-        # type: (events.ApplicationBack) -> None
+    def _application_back(self, event: events.ApplicationBack) -> None:
         self._poll_deadline = None
         if (self.state, self.triggers.poll) in self.transitions and self.is_subscribed:
             self._move(self.triggers.poll)
             if self.state == "fenced":
                 self._actions.append(Tell(self.error))
 
-    def _application_idle(self, event):
-        # type: (events.ApplicationIdle) -> None
+    def _application_idle(self, event: events.ApplicationIdle) -> None:
         self._is_idle = True
 
-    def _may_revoke(self):
-        # type: () -> bool
+    def _may_revoke(self) -> bool:
         return self._is_idle or self.allows_revocation(self.giving_up, self._is_polling())
 
-    def _application_took(self, event):
-        # type: (Union[events.ApplicationTook, events.Start]) -> None
+    def _application_took(self, event: events.ApplicationTook | events.Start) -> None:
         self._poll_deadline = self.now + self.settings.max_poll_interval
 
-    def note_poll(self, now, is_waiting, next_tick):
-        # type: (float, bool, float) -> bool
+    def note_poll(self, now: float, is_waiting: bool, next_tick: float) -> bool:
         """Stand in for ApplicationBack or ApplicationTook. Returns False, and changes nothing, if the event is needed.
 
         It is not needed while the member is stable and has a Tick coming before the poll interval could expire.
@@ -312,18 +279,15 @@ class BaseStateMachine(object):
         self._poll_deadline = None if is_waiting else poll_deadline
         return True
 
-    def _is_polling(self):
-        # type: () -> bool
+    def _is_polling(self) -> bool:
         return self._poll_deadline is None
 
-    def _is_poll_timer_running(self):
-        # type: () -> bool
+    def _is_poll_timer_running(self) -> bool:
         # A member in doubt stays, because it could not commit before leaving.
         may_leave = (self.state, self.triggers.poll_timeout) in self.transitions and not self.is_in_doubt
         return may_leave and self._departure is None and self._poll_deadline is not None
 
-    def _tick(self, event):
-        # type: (events.Tick) -> None
+    def _tick(self, event: events.Tick) -> None:
         if self._poll_deadline is not None and self.now >= self._poll_deadline and self._is_poll_timer_running():
             text = (
                 "group %s: left the group because consume() was not called for %g s; consume "
@@ -334,8 +298,7 @@ class BaseStateMachine(object):
 
     # -- errors
 
-    def _note_failure(self, request, error):
-        # type: (Optional[RequestAction], Exception) -> None
+    def _note_failure(self, request: RequestAction | None, error: Exception) -> None:
         """Apply what a failed request reveals about the coordinator."""
         if verdict.word(error) == "retry" and verdict.reaction(error) == errors.FIND_COORDINATOR:
             self.coordinator = None
@@ -343,15 +306,13 @@ class BaseStateMachine(object):
             # A loading coordinator cannot reassign this member's partitions.
             self._renewed_until = self._sent_at[type(request)] + self.settings.session_timeout
 
-    def _count_attempt(self):
-        # type: () -> None
+    def _count_attempt(self) -> None:
         if not self._tries:
             self._failing_since = self.now
             self._is_delay_logged = False
         self._tries += 1
 
-    def _retry_request(self, error, trigger="retry"):
-        # type: (Exception, str) -> None
+    def _retry_request(self, error: Exception, trigger: str = "retry") -> None:
         self._count_attempt()
         self._failures += self._counts_as_failure(error)
         is_joining = self.state in self.joining_states
@@ -366,8 +327,7 @@ class BaseStateMachine(object):
         self._move(trigger)
         self._send_at = self.now + (backoff(self._tries - 1) if waits else 0)
 
-    def _counts_as_failure(self, error):
-        # type: (Exception) -> bool
+    def _counts_as_failure(self, error: Exception) -> bool:
         """Coordinators load, move and restart. A former member waits for that indefinitely, a new one for a time."""
         if self.state == "leaving" or not self.has_joined:
             is_early = self.now < self._failing_since + self.settings.coordinator_timeout
@@ -382,15 +342,13 @@ class BaseStateMachine(object):
             self._actions.append(Warn(text % (self.settings.group, text_of(error))))
         return not is_retriable
 
-    def _lose(self, why):
-        # type: (str) -> None
+    def _lose(self, why: str) -> None:
         if self.generation >= 0:
             text = "group %s: lost membership of generation %d: %s" % (self.settings.group, self.generation, why)
             self._actions.append(Warn(text))
         self._drop()
 
-    def _drop(self):
-        # type: () -> None
+    def _drop(self) -> None:
         """Stop owning all partitions immediately, without a commit."""
         if self.owned:
             self._act(Revoke, self.owned, True)
@@ -400,37 +358,31 @@ class BaseStateMachine(object):
 
     # -- leaving
 
-    def _leave(self, event):
-        # type: (events.Leave) -> None
+    def _leave(self, event: events.Leave) -> None:
         self._departure = "leave"
 
-    def _depart(self):
-        # type: () -> None
+    def _depart(self) -> None:
         trigger = self._departure
         self._departure = None
         if trigger is not None and (self.state, trigger) in self.transitions:
             self._move(trigger)
 
-    def _enter_leaving(self, before):
-        # type: (str) -> None
+    def _enter_leaving(self, before: str) -> None:
         self._drop()
         self._tries = 0
         self._failures = 0
         self._send_at = self.now
         self._leave_by = self.now + LEAVING_SECONDS
 
-    def _left(self, event):
-        # type: (events.Left) -> None
+    def _left(self, event: events.Left) -> None:
         self._request = None
         self._move(self.triggers.left)
 
-    def _enter_absent(self, before):
-        # type: (str) -> None
+    def _enter_absent(self, before: str) -> None:
         self._drop()
         self._send_leave()
 
-    def _enter_failed(self, before):
-        # type: (str) -> None
+    def _enter_failed(self, before: str) -> None:
         self._restart_at = self.now + max(RESTART_SECONDS, self.settings.rebalance_backoff(0))
         if isinstance(self.error, BrokerConnectionError):
             # A request to leave would fail too. The member keeps its id, so that its return needs no session timeout.
@@ -438,7 +390,6 @@ class BaseStateMachine(object):
         self._enter_absent(before)
         self._actions.append(Tell(self.error))
 
-    def _enter_fenced(self, before):
-        # type: (str) -> None
+    def _enter_fenced(self, before: str) -> None:
         self._drop()
         self._actions.append(Tell(self.error))

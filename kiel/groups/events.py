@@ -3,8 +3,9 @@
 An answer has the ``attempt`` of the action that it answers. One that isn't waited for any more is dropped.
 """
 import collections
+from typing import TYPE_CHECKING
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Any, Tuple  # noqa: F401
 
 

@@ -7,7 +7,6 @@ which of several equally good shares is chosen.)
 """
 import struct
 
-
 _LEAST_CAPACITY = 16
 
 

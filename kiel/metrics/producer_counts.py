@@ -1,28 +1,26 @@
 """Per-partition record and batch counters for the producer's ``metrics()``."""
 
 import collections
+from collections import Counter, OrderedDict
+from collections.abc import Iterable
+from typing import Any
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Counter, Dict, Iterable, OrderedDict, Set  # noqa: F401
-
-    from kiel.metrics.counted_interface import CountedBatch  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.metrics.counted_interface import CountedBatch
+lazy from kiel.type_aliases import TP
 
 
-class _Partition(object):
+class _Partition:
     __slots__ = ("records", "bytes", "batches", "retries", "queued_seconds", "errors")
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         self.records = 0
         self.bytes = 0
         self.batches = 0
         self.retries = 0
         self.queued_seconds = 0.0
-        self.errors = collections.Counter()  # type: Counter[str]
+        self.errors: Counter[str] = collections.Counter()
 
-    def snapshot(self):
-        # type: () -> Dict[str, Any]
+    def snapshot(self) -> dict[str, Any]:
         found = {name: getattr(self, name) for name in self.__slots__}
         return dict(found, errors=dict(self.errors))
 
@@ -31,29 +29,26 @@ class _Partition(object):
 MAX_IDLE_TOPICS = 1000
 
 
-class ProducerCounts(object):
+class ProducerCounts:
     """Monotonic counters. The number of topics is unbounded, so the oldest idle ones are evicted.
 
     ``refused`` is {error name: count} of the records that never entered a batch.
     """
 
-    def __init__(self):
-        # type: () -> None
-        self.refused = collections.Counter()  # type: Counter[str]
-        self._partitions = {}  # type: Dict[TP, _Partition]
-        self._idle = collections.OrderedDict()  # type: OrderedDict[str, None]
+    def __init__(self) -> None:
+        self.refused: Counter[str] = collections.Counter()
+        self._partitions: dict[TP, _Partition] = {}
+        self._idle: OrderedDict[str, None] = collections.OrderedDict()
         self._failed_in_batches = 0
 
-    def _of(self, topic, partition):
-        # type: (str, int) -> _Partition
+    def _of(self, topic: str, partition: int) -> _Partition:
         found = self._partitions.get((topic, partition))
         if found is None:
             found = _Partition()
             self._partitions[topic, partition] = found
         return found
 
-    def sent(self, batches, now):
-        # type: (Iterable[CountedBatch], float) -> None
+    def sent(self, batches: Iterable[CountedBatch], now: float) -> None:
         """Count batches that are being sent or retried."""
         for batch in batches:
             if self._idle:
@@ -68,36 +63,31 @@ class ProducerCounts(object):
                 counts.batches += 1
                 counts.queued_seconds += now - batch.created
 
-    def acknowledged(self, topic, partition, count):
-        # type: (str, int, int) -> None
+    def acknowledged(self, topic: str, partition: int, count: int) -> None:
         self._of(topic, partition).records += count
 
-    def failed(self, topic, partition, count, error_name):
-        # type: (str, int, int, str) -> None
+    def failed(self, topic: str, partition: int, count: int, error_name: str) -> None:
         self._of(topic, partition).errors[error_name] += count
         self._failed_in_batches += count
 
     @property
-    def failed_records(self):
-        # type: () -> int
+    def failed_records(self) -> int:
         """The total of accepted records that failed. A call that raises BufferFullError has not accepted its record."""
         return self._failed_in_batches + sum(self.refused.values()) - self.refused["BufferFullError"]
 
-    def rest(self, topics):
-        # type: (Set[str]) -> None
+    def rest(self, topics: set[str]) -> None:
         """Mark topics as idle, and evict the oldest beyond MAX_IDLE_TOPICS."""
         for topic in topics:
             self._idle[topic] = None
-        evicted = set()  # type: Set[str]
+        evicted: set[str] = set()
         while len(self._idle) > MAX_IDLE_TOPICS:
             evicted.add(self._idle.popitem(last=False)[0])
         for tp in [tp for tp in self._partitions if tp[0] in evicted] if evicted else ():
             del self._partitions[tp]
 
-    def snapshot(self):
-        # type: () -> Dict[str, Dict[int, Dict[str, Any]]]
+    def snapshot(self) -> dict[str, dict[int, dict[str, Any]]]:
         """{topic: {partition: {name: number}}}"""
-        found = {}  # type: Dict[str, Dict[int, Dict[str, Any]]]
+        found: dict[str, dict[int, dict[str, Any]]] = {}
         for (topic, partition), counts in list(self._partitions.items()):
             found.setdefault(topic, {})[partition] = counts.snapshot()
         return found

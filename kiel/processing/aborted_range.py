@@ -1,7 +1,5 @@
 """Keeps a second seek from skipping the records whose transactional output a rewind has aborted."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

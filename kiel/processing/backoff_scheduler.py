@@ -3,13 +3,11 @@
 Like the RecordTracker, it has no clock of its own: callers pass `now` in seconds.
 """
 
-from __future__ import annotations
-
 import collections
 import heapq
 import itertools
 import math
-from typing import Callable, Iterator, List, Optional, Tuple
+from collections.abc import Callable, Iterator
 
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.partition_state import PartitionState, Task
@@ -21,7 +19,7 @@ BURST_SECONDS = 0.02
 class RateLimit:
     """Spaces records evenly at `rate` per second, unless that is None. None may start before ``next_start``."""
 
-    def __init__(self, rate: Optional[float]) -> None:
+    def __init__(self, rate: float | None) -> None:
         self.rate = rate
         self.next_start = -math.inf
 
@@ -42,8 +40,8 @@ class BackoffScheduler:
     def __init__(
         self,
         backoff: Callable[[int], float],
-        breaker: Optional[CircuitBreaker] = None,
-        rate: Optional[float] = None,
+        breaker: CircuitBreaker | None = None,
+        rate: float | None = None,
         to_wall_time: Callable[[float], float] = float,
     ) -> None:
         self.backoff = backoff
@@ -52,7 +50,7 @@ class BackoffScheduler:
         self.limit = RateLimit(rate)
         # The UNDECIDED records, with the minimum delay of another attempt
         self.undecided: collections.OrderedDict[Task, float] = collections.OrderedDict()
-        self._heap: List[Tuple[float, int, Task]] = []
+        self._heap: list[tuple[float, int, Task]] = []
         self._numbers = itertools.count()
 
     def __len__(self) -> int:
@@ -66,13 +64,13 @@ class BackoffScheduler:
         while self._heap and self._heap[0][0] <= now:
             yield heapq.heappop(self._heap)[2]
 
-    def take_suspended(self, now: float, slots: int, is_runnable: Callable[[PartitionState], bool]) -> List[Task]:
+    def take_suspended(self, now: float, slots: int, is_runnable: Callable[[PartitionState], bool]) -> list[Task]:
         """Return the suspended records to retry now, given the number of free concurrency slots."""
         if not (self.breaker.is_open or self.breaker.suspended) or now < self.limit.next_start:
             return []
         return self.breaker.release(now, slots if self.limit.rate is None else min(1, slots), is_runnable)
 
-    def next_due(self, has_slot: bool, has_ready: bool) -> Optional[float]:
+    def next_due(self, has_slot: bool, has_ready: bool) -> float | None:
         """Return when another record may start, or None if that does not depend on time."""
         due = self._heap[0][0] if self._heap else math.inf
         if has_slot and has_ready and self.limit.rate is not None:

@@ -9,13 +9,11 @@ Each run of records that others overtake needs room in the commit metadata. A bu
 room lasts, so that a graceful rebalance redelivers nothing. A failing key may never finish, so it has no such limit.
 """
 
-from __future__ import annotations
-
 import array
 import bisect
 import itertools
 import math
-from typing import Dict, Hashable, Iterable, Iterator, Optional, Tuple
+from collections.abc import Hashable, Iterable, Iterator
 
 from kiel.processing.partition_state import NONE, PartitionState, Task
 
@@ -115,7 +113,7 @@ class BufferUsage:
         partition.parked += weight
         self.parked += weight
 
-    def defer(self, partition: PartitionState, key: Optional[Hashable], offset: int, now: float) -> bool:
+    def defer(self, partition: PartitionState, key: Hashable | None, offset: int, now: float) -> bool:
         """Defer a new record if its key's backlog must not grow. Return whether it was deferred."""
         if partition.overflow is None or key not in partition.overflow.keys:
             head = partition.queues.head(key)
@@ -131,7 +129,7 @@ class BufferUsage:
         partition.overflow.defer(key, offset)
         return True
 
-    def next_seek(self, partition: PartitionState) -> Optional[int]:
+    def next_seek(self, partition: PartitionState) -> int | None:
         """Return the offset to which the consumer must seek, to begin, shorten or end a reread, or None."""
         overflow = partition.overflow
         if overflow is None:
@@ -175,12 +173,12 @@ class KeyBacklogOverflow:
     """
 
     def __init__(self, cursor: int) -> None:
-        self.keys: Dict[Hashable, int] = {}
+        self.keys: dict[Hashable, int] = {}
         self.cursor = cursor
         self.weight = 0.0
-        self._last: Dict[Hashable, int] = {}  # each key's last deferred offset
+        self._last: dict[Hashable, int] = {}  # each key's last deferred offset
         # {key: offset from which its records are deferred} for the keys that the current reread takes back
-        self._resumed: Dict[Hashable, int] = {}
+        self._resumed: dict[Hashable, int] = {}
         # The bounds of half-open ranges: those before the cursor ascending, and those after it descending
         self._before = array.array("q")
         self._after = array.array("q")
@@ -193,7 +191,7 @@ class KeyBacklogOverflow:
         """The number of deferred records."""
         return sum(self._before[1::2]) - sum(self._before[::2]) + sum(self._after[::2]) - sum(self._after[1::2])
 
-    def ranges(self) -> Iterator[Tuple[int, int]]:
+    def ranges(self) -> Iterator[tuple[int, int]]:
         """Yield the half-open ranges of deferred offsets, ascending."""
         bounds = itertools.chain(self._before, reversed(self._after))
         return zip(bounds, bounds)

@@ -1,12 +1,10 @@
 """Delays handler calls, so that blocking ones do not starve heartbeats and commits, and to apply the rate limit."""
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import threading
 import time
-from typing import Callable, Deque, Tuple
+from collections.abc import Callable
 
 from tornado.ioloop import IOLoop
 
@@ -30,8 +28,8 @@ class TimeSlices:
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._waiting: Deque[asyncio.Future[None]] = collections.deque()
-        self._missed: Deque[asyncio.Future[None]] = collections.deque()
+        self._waiting: collections.deque[asyncio.Future[None]] = collections.deque()
+        self._missed: collections.deque[asyncio.Future[None]] = collections.deque()
         self._began = 0.0
         self._admitted = 0
         self.is_congested = False
@@ -95,7 +93,7 @@ class HandlerRateLimiter:
     def __init__(self, rate: float) -> None:
         self._limit = RateLimit(rate)
         self._loop = asyncio.get_running_loop()
-        self._waiting: Deque[Tuple[asyncio.Future[None], int]] = collections.deque()
+        self._waiting: collections.deque[tuple[asyncio.Future[None], int]] = collections.deque()
         self._alarm = clock.Alarm(IOLoop.current(), self._release)
         self._thread_turn = threading.Lock()
 

@@ -1,11 +1,10 @@
 """Interprets the outcome of an application callback: work that it returns, and a BaseException that it raises."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect
-from typing import Any, Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from typing import Any
 
 from tornado import gen
 
@@ -47,7 +46,7 @@ def convert_base_exceptions(name: str) -> Iterator[None]:
     """Raise an Exception instead of a stop request or a panic from the callback `name`."""
     try:
         yield
-    except (Exception, asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit):
+    except Exception, asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit:
         raise
     except BaseException as raised:  # the callback may raise anything
         if is_stop_request(raised):

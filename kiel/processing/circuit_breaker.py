@@ -14,13 +14,12 @@ suspended records mean:
 - A suspended record: it was an outage. If the others fail again, the outage is back and they reopen the breaker.
 """
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import math
 import weakref
-from typing import Callable, Deque, List, NamedTuple, Optional, Set, Tuple
+from collections.abc import Callable
+from typing import NamedTuple
 
 from kiel.processing.partition_state import DONE, EXHAUSTED, RUNNING, PartitionState, Task
 from kiel.type_aliases import TP
@@ -60,7 +59,7 @@ class CircuitBreaker:
     """
 
     def __init__(
-        self, backoff: Callable[[int], float], threshold: Optional[int] = 20, max_open: Optional[float] = None
+        self, backoff: Callable[[int], float], threshold: int | None = 20, max_open: float | None = None
     ) -> None:
         self._backoff = backoff
         self._threshold = math.inf if threshold is None else threshold
@@ -68,7 +67,7 @@ class CircuitBreaker:
         self.is_open = False
         self.is_expired = False
         self.opened_at = 0.0
-        self.suspended: Deque[Task] = collections.deque()
+        self.suspended: collections.deque[Task] = collections.deque()
         self.sequence = 0
         self._has_succeeded = False
         self._opened = 0
@@ -76,13 +75,13 @@ class CircuitBreaker:
         self._proven = 0  # the latest beginning of a successful call
         self._history: weakref.WeakKeyDictionary[Task, _History] = weakref.WeakKeyDictionary()
         # Records are identified by source partition and offset. `_unproven` is in the order of their last failures.
-        self._unproven: collections.OrderedDict[Tuple[TP, int], _Unproven] = collections.OrderedDict()
-        self._suspected: Set[Tuple[TP, int]] = set()  # those of them that indicate an outage
-        self._consecutive: Set[Tuple[TP, int]] = set()  # those of these that failed since the last success
+        self._unproven: collections.OrderedDict[tuple[TP, int], _Unproven] = collections.OrderedDict()
+        self._suspected: set[tuple[TP, int]] = set()  # those of them that indicate an outage
+        self._consecutive: set[tuple[TP, int]] = set()  # those of these that failed since the last success
         # Open periods are numbered from 1: the current one, and the last one that proved to be an outage.
         self._period = 0
         self._last_outage = 0
-        self._probe: Optional[Task] = None
+        self._probe: Task | None = None
         self._probes = 0
         self._next_probe = 0.0
 
@@ -115,7 +114,7 @@ class CircuitBreaker:
         # The record may have used attempts before a rebalance or in another topic.
         return task.all_attempts <= task.is_counted or not self._has_succeeded
 
-    def open_if_due(self, now: float, is_idle: bool) -> List[Tuple[Task, int]]:
+    def open_if_due(self, now: float, is_idle: bool) -> list[tuple[Task, int]]:
         """Open if enough records have failed, and return the attempts to refund to each.
 
         While calls that began earlier are succeeding, it waits for a newer call's outcome, unless it `is_idle`.
@@ -181,7 +180,7 @@ class CircuitBreaker:
         self.suspended.append(task)
         return True
 
-    def release(self, now: float, slots: int, is_runnable: Callable[[PartitionState], bool]) -> List[Task]:
+    def release(self, now: float, slots: int, is_runnable: Callable[[PartitionState], bool]) -> list[Task]:
         """Return the suspended records to retry now, given the number of free concurrency slots."""
         if self.is_open and now >= self.opened_at + self._max_open:
             self.is_open = False

@@ -17,12 +17,11 @@ The prefix identifies the format version. Unknown metadata is ignored, so its re
 deflated data are ignored too; ``coordination/starts/group_start.py`` stores its tag there.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 import zlib
-from typing import Dict, Iterator, List, Mapping, NamedTuple, Tuple
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from kiel.coordination.offsets.stranded_retry_warning import MARK
 from kiel.exc import ProtocolError
@@ -59,8 +58,8 @@ class CommitMetadata(NamedTuple):
 
     offset: int
     begun: int
-    done: List[Tuple[int, int]]
-    attempts: Dict[int, int]
+    done: list[tuple[int, int]]
+    attempts: dict[int, int]
     not_before: Mapping[int, float] = {}
     backoffs: Mapping[int, float] = {}
 
@@ -121,7 +120,7 @@ def _ticks(seconds: float) -> int:
     return math.ceil(round(min(seconds, 2**40) * _TICKS, 1))
 
 
-def _pairs(values: Dict[int, int], at: int, base: int = 0) -> Iterator[int]:
+def _pairs(values: dict[int, int], at: int, base: int = 0) -> Iterator[int]:
     for offset, value in sorted(values.items()):
         yield offset - at
         yield value - base
@@ -174,7 +173,7 @@ def read(text: str, offset: int, end: int) -> CommitMetadata:
         inflate = zlib.decompressobj()
         data = inflate.decompress(base64.b64decode(text[len(MARK) :], validate=True), _MAX_BYTES)
         found = _read(_varints(data))
-    except (ValueError, IndexError, ProtocolError, StopIteration, zlib.error):
+    except ValueError, IndexError, ProtocolError, StopIteration, zlib.error:
         return nothing
     last = max([stop - 1 for _, stop in found.done] + [*found.attempts, *found.not_before], default=offset)
     return found if found.offset == offset and last < max(end, offset + 1) else nothing
@@ -197,7 +196,7 @@ def _read(numbers: Iterator[int]) -> CommitMetadata:
     return CommitMetadata(at, begun, done, attempts, not_before, backoffs)
 
 
-def _read_pairs(numbers: Iterator[int], count: int, at: int) -> Dict[int, int]:
+def _read_pairs(numbers: Iterator[int], count: int, at: int) -> dict[int, int]:
     found = {}
     for _ in range(count):
         at += next(numbers)

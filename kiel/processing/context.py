@@ -1,12 +1,11 @@
 """The objects that the components of one ``process()`` call share."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import dataclasses
 import operator
-from typing import TYPE_CHECKING, Any, Callable, Dict, Hashable, List, Optional
+from collections.abc import Callable, Hashable
+from typing import Any
 
 from kiel import clock, futures
 from kiel.consuming.deserializer_holds import DeserializerHolds
@@ -22,12 +21,10 @@ from kiel.processing.recurring_errors import RecurringErrors
 from kiel.processing.retry_topics import RetryTopics
 from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
-
-if TYPE_CHECKING:
-    from kiel.coordination.group_context import GroupContext
-    from kiel.coordination.offsets.commits import Committed
-    from kiel.processing.client_interfaces import GroupClient, GroupConsumer
-    from kiel.protocol.records.record_interface import Record
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.commits import Committed
+lazy from kiel.processing.client_interfaces import GroupClient, GroupConsumer
+lazy from kiel.protocol.records.record_interface import Record
 
 # The buffer holds this many records, or twice as many as can run if that is more. One partition gets at most half.
 MIN_BUFFERED_RECORDS = 1000
@@ -36,7 +33,7 @@ MIN_BUFFERED_RECORDS = 1000
 PARKED_RECORD_BYTES = 512
 
 # A record's ordering key, by `ordering`
-_KEY_FUNCTIONS: Dict[str, Callable[[Record], Optional[Hashable]]] = {
+_KEY_FUNCTIONS: dict[str, Callable[[Record], Hashable | None]] = {
     "key": operator.attrgetter("key"),
     "partition": lambda _: True,
     "unordered": lambda _: None,
@@ -91,7 +88,7 @@ class ProcessingContext:
     def _is_outage(self) -> bool:
         return bool(self.consumer.cluster.is_out_of_reach)
 
-    def forget(self, topic: str) -> List[str]:
+    def forget(self, topic: str) -> list[str]:
         """Discard the state of an unsubscribed topic, and return the names of its retry topics."""
         names = self.retries.forget(topic)
         self.topics.admin.release([topic, self.options.names.dead_letter(topic), *names])
@@ -130,7 +127,7 @@ class Source:
     """
 
     state: str = LOADING
-    committed: Optional[Committed] = None
+    committed: Committed | None = None
     is_revoked: bool = False
     drain_end: float = float("inf")
 
@@ -155,7 +152,7 @@ class GroupProcessingContext(ProcessingContext):
     ) -> None:
         self.group = group
         self.is_transactional = is_transactional
-        self.sources: Dict[TP, Source] = {}
+        self.sources: dict[TP, Source] = {}
         self.key_of = _KEY_FUNCTIONS[options.ordering]
         # A record weighs more than 1, so a partition needs more than `batch_size` to fill a batch.
         self.capacity = max(MIN_BUFFERED_RECORDS, 2 * options.slots, 4 * (options.batch_size or 0))
@@ -186,7 +183,7 @@ class GroupProcessingContext(ProcessingContext):
         source = self.sources.get(tp)
         return source is not None and not (source.is_revoked or self.is_halted) and tp in self.group.ownership.tps
 
-    def weights(self, records: List[Record]) -> List[float]:
+    def weights(self, records: list[Record]) -> list[float]:
         """Return the buffer space that each record takes: 1, plus its share of `prefetch_bytes`."""
         per_byte = self.capacity / int(self.consumer.prefetch_bytes)
         return [1.0 + per_byte * size for size in map(content_size, records)]

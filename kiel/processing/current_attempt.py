@@ -1,18 +1,14 @@
 """Tells a running handler which attempt it is making."""
 
-from __future__ import annotations
-
 import contextvars
-from typing import TYPE_CHECKING, List, NamedTuple, Optional
+from typing import NamedTuple
 
 from kiel.exc import UsageError
 from kiel.processing.partition_state import Task
-
-if TYPE_CHECKING:
-    from kiel.protocol.records.record_interface import Record
+lazy from kiel.protocol.records.record_interface import Record
 
 # The records of the current handler call
-CURRENT_TASKS: contextvars.ContextVar[List[Task]] = contextvars.ContextVar("kiel.processing.tasks")
+CURRENT_TASKS: contextvars.ContextVar[list[Task]] = contextvars.ContextVar("kiel.processing.tasks")
 
 
 class Attempt(NamedTuple):
@@ -24,10 +20,10 @@ class Attempt(NamedTuple):
     """
 
     number: int
-    last_error: Optional[str]
+    last_error: str | None
 
 
-def current_attempt(record: Optional[Record] = None) -> Attempt:
+def current_attempt(record: Record | None = None) -> Attempt:
     """Return the :class:`Attempt` of the running ``process()`` handler. Raises UsageError outside a handler.
 
     A batch handler passes one of its records; the default is the record with the most attempts.

@@ -1,10 +1,7 @@
 """Writes permanently failed records to the dead-letter topic, by default ``dlq.GROUP.TOPIC``."""
 
-from __future__ import annotations
-
 import time
 import traceback
-from typing import TYPE_CHECKING, Dict, List, Optional, Tuple
 
 from kiel.exc import ConfigurationError
 from kiel.processing import retry_topics
@@ -13,9 +10,7 @@ from kiel.processing.failure_producer import FailureProducer, RefusedRecordError
 from kiel.processing.failure_topic_admin import TopicSpec
 from kiel.processing.failure_topic_names import RENAME, FailureTopicNames
 from kiel.processing.partition_state import Task
-
-if TYPE_CHECKING:
-    from kiel.protocol.records.record_interface import Record
+lazy from kiel.protocol.records.record_interface import Record
 
 # Headers keep this much of the start of an error message and of the end of its traceback.
 ERROR_CHARACTERS = 4096
@@ -38,11 +33,11 @@ SHARE_DELIVERIES = KIEL + "share.delivery.count"
 
 def headers_of(
     record: Record, names: FailureTopicNames, attempts: int, error: BaseException, is_short: bool
-) -> List[Tuple[str, Optional[bytes]]]:
+) -> list[tuple[str, bytes | None]]:
     """Return the record's headers followed by those that describe its origin and failure."""
     trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
     deliveries = getattr(record, "delivery_count", None)
-    fields: Dict[str, Optional[str]] = {
+    fields: dict[str, str | None] = {
         KAFKA + "topic": record.topic,
         KAFKA + "partition": str(record.partition),
         KAFKA + "offset": str(record.offset),
@@ -56,11 +51,11 @@ def headers_of(
         RETRY_TEMPLATE: names.retry_template,
         SHARE_DELIVERIES: None if deliveries is None else str(deliveries),
     }
-    kept: List[Tuple[str, Optional[bytes]]] = [(name, value) for name, value in record.headers if name not in fields]
+    kept: list[tuple[str, bytes | None]] = [(name, value) for name, value in record.headers if name not in fields]
     return kept + [(name, text.encode("utf-8", "replace")) for name, text in fields.items() if text is not None]
 
 
-def for_replay(dead: Record) -> Tuple[Record, List[Tuple[str, Optional[bytes]]]]:
+def for_replay(dead: Record) -> tuple[Record, list[tuple[str, bytes | None]]]:
     """Return a dead letter's original record and the headers for replaying it through a retry topic.
 
     Raises ValueError if the record is not a dead letter.
@@ -71,7 +66,7 @@ def for_replay(dead: Record) -> Tuple[Record, List[Tuple[str, Optional[bytes]]]]
         partition = _number(fields[KAFKA + "partition"], 2**31)
         offset = _number(fields[KAFKA + "offset"], 2**63)
         group = (fields.get(GROUP) or b"").decode("utf-8") or None
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         text = "%s[%d] at offset %d is not a dead letter: its __dlq.errors headers are missing or invalid"
         raise ValueError(text % (dead.topic, dead.partition, dead.offset)) from None
     timestamp = retry_topics.header_number(fields.get(retry_topics.TIMESTAMP))
@@ -86,7 +81,7 @@ def for_replay(dead: Record) -> Tuple[Record, List[Tuple[str, Optional[bytes]]]]
     return record, retry_topics.headers_of(record, 0, group) + [(retry_topics.SENT_FROM, sent_from)]
 
 
-def _number(value: Optional[bytes], limit: int) -> int:
+def _number(value: bytes | None, limit: int) -> int:
     number = retry_topics.header_number(value)
     if number is None or not 0 <= number < limit:
         raise ValueError(value)
@@ -100,14 +95,14 @@ class DeadLetters:
         self._names = names
         self._topics = topics
 
-    async def prepare_existing(self, topics: List[str]) -> None:
+    async def prepare_existing(self, topics: list[str]) -> None:
         """Report a dead-letter topic that cannot be created now, not when the first record fails."""
         self._topics.admin.check()
         self._names.check_dead_letter_topics(topics)
         existing = set(await self._topics.admin.list())
         await self.prepare([topic for topic in topics if topic in existing])
 
-    async def prepare(self, topics: List[str]) -> None:
+    async def prepare(self, topics: list[str]) -> None:
         """Create the missing dead-letter topics for these source topics."""
         specs = [TopicSpec(self._names.dead_letter(topic), topic) for topic in topics]
         for retry_names in self._names.retry_topics(topics, [spec.name for spec in specs]).values():

@@ -3,16 +3,12 @@
 Times are seconds of kiel's monotonic clock, which callers pass.
 """
 
-from __future__ import annotations
-
 import collections
 import heapq
-from typing import TYPE_CHECKING, Callable, Collection, Deque, Dict, List, Optional, Set, Tuple
+from collections.abc import Callable, Collection
 
 from kiel.type_aliases import TP
-
-if TYPE_CHECKING:
-    from kiel.protocol.records.record_interface import Record
+lazy from kiel.protocol.records.record_interface import Record
 
 # Write times are rounded up by at most this fraction of the delay, which limits their number.
 RESOLUTION = 0.001
@@ -27,7 +23,7 @@ class DueTimes:
 
     def __init__(self, delay: float) -> None:
         self._delay = delay
-        self._written: Deque[Tuple[int, float]] = collections.deque()  # (end offset, time)
+        self._written: collections.deque[tuple[int, float]] = collections.deque()  # (end offset, time)
 
     def note_written(self, end: int, now: float) -> None:
         """Record that the offsets below `end` exist."""
@@ -52,11 +48,11 @@ class DelayQueue:
     """
 
     def __init__(self) -> None:
-        self._records: Dict[TP, Deque[Tuple[float, Record, int]]] = {}
+        self._records: dict[TP, collections.deque[tuple[float, Record, int]]] = {}
         self.size = 0
-        self._next: List[Tuple[float, TP]] = []
+        self._next: list[tuple[float, TP]] = []
         # Partitions whose first record is due but lacks buffer space
-        self._held: Set[TP] = set()
+        self._held: set[TP] = set()
 
     def add(self, tp: TP, due: float, record: Record, size: int) -> None:
         records = self._records.setdefault(tp, collections.deque())
@@ -65,7 +61,7 @@ class DelayQueue:
         records.append((due, record, size))
         self.size += size
 
-    def take(self, now: float, has_space: Callable[[TP], bool], put: Callable[[TP, Record], None]) -> List[TP]:
+    def take(self, now: float, has_space: Callable[[TP], bool], put: Callable[[TP, Record], None]) -> list[TP]:
         """Call `put` for each due record that has buffer space. Return the partitions that became empty."""
         ready = self._held
         self._held = set()
@@ -96,7 +92,7 @@ class DelayQueue:
         """Whether due records are waiting for buffer space."""
         return bool(self._held)
 
-    def next_due(self) -> Optional[float]:
+    def next_due(self) -> float | None:
         """Return the time at which the next record becomes due."""
         return self._next[0][0] if self._next else None
 

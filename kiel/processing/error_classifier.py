@@ -1,9 +1,8 @@
 """Decides what a handler's exception means for its record, however a library or the handler has wrapped it."""
 
-from __future__ import annotations
-
 import builtins
-from typing import Any, Iterator, NamedTuple, Sequence, Set, Tuple, Type
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
 
 from kiel.exc import ConfigurationError, DeserializationError, KielError, Reject, Retry
 
@@ -38,7 +37,7 @@ class ErrorClassifier:
         """Return the verdict of the outermost error that is permanent or an outage, or else an ordinary one."""
         return self._classify(error, True, set())
 
-    def _classify(self, error: BaseException, may_be_permanent: bool, seen: Set[int]) -> Verdict:
+    def _classify(self, error: BaseException, may_be_permanent: bool, seen: set[int]) -> Verdict:
         seen.add(id(error))
         kind = self._own_kind(error)
         if kind == PERMANENT and not grouped_errors(error):
@@ -70,7 +69,7 @@ def grouped_errors(error: BaseException) -> Sequence[BaseException]:
     return getattr(error, "exceptions", ()) if isinstance(error, getattr(builtins, "BaseExceptionGroup", ())) else ()
 
 
-def _inner_errors(error: BaseException) -> Iterator[Tuple[BaseException, bool]]:
+def _inner_errors(error: BaseException) -> Iterator[tuple[BaseException, bool]]:
     """Yield (inner error, whether `error` wraps it explicitly).
 
     Python also chains an error to the one that was being handled when it occurred. In ``except KeyError: fetch()``,
@@ -85,7 +84,7 @@ def _inner_errors(error: BaseException) -> Iterator[Tuple[BaseException, bool]]:
         yield error.__context__, False
 
 
-def _error_classes(name: str, given: Any) -> Tuple[Type[Exception], ...]:
+def _error_classes(name: str, given: Any) -> tuple[type[Exception], ...]:
     classes = tuple(given) if isinstance(given, (tuple, list)) else (given,)
     if not all(isinstance(each, type) and issubclass(each, Exception) for each in classes):
         raise ConfigurationError("%s must be an exception class, or a tuple or list of them" % name)

@@ -1,14 +1,13 @@
 """Reports record outcomes: counters, ``on_event`` calls, log text and partition status."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
 import sysconfig
+from collections.abc import Callable, Iterable
 from traceback import walk_tb
 from types import FrameType
-from typing import Any, Callable, Dict, Iterable, List, NamedTuple, Optional, Set, Tuple
+from typing import Any, NamedTuple
 
 from tornado import gen
 
@@ -67,8 +66,8 @@ class ProcessingEvent(NamedTuple):
     partition: int
     offset: int
     attempts: int
-    seconds: Optional[float]
-    error: Optional[BaseException]
+    seconds: float | None
+    error: BaseException | None
 
 
 class EventReporter:
@@ -82,7 +81,7 @@ class EventReporter:
 
     def __init__(
         self,
-        on_event: Optional[Callable[[ProcessingEvent], Any]],
+        on_event: Callable[[ProcessingEvent], Any] | None,
         durations: LatencyHistograms,
         resume: Callable[[], None],
         stop: Callable[[BaseException], None],
@@ -91,11 +90,11 @@ class EventReporter:
         self._durations = durations
         self._resume = resume
         self._stop = stop
-        self._pending: Set[asyncio.Future[Any]] = set()
+        self._pending: set[asyncio.Future[Any]] = set()
         self._counts = dict.fromkeys(KINDS, 0)
         self._log_once = LogOnce(log)
 
-    def time(self, tasks: List[Task], seconds: float, error: Optional[BaseException]) -> None:
+    def time(self, tasks: list[Task], seconds: float, error: BaseException | None) -> None:
         """Record one handler call's duration. A batch from several topics counts under the topic ""."""
         is_mixed = len(tasks) > 1 and len({task.record.topic for task in tasks}) > 1
         self._durations.add(HANDLER, "" if is_mixed else tasks[0].record.topic, seconds, error)
@@ -104,8 +103,8 @@ class EventReporter:
         self,
         kind: str,
         task: Task,
-        error: Optional[BaseException] = None,
-        seconds: Optional[float] = None,
+        error: BaseException | None = None,
+        seconds: float | None = None,
         more: int = 0,
     ) -> None:
         """Report an event. `more` is the number of failed attempts that the task does not count yet."""
@@ -125,7 +124,7 @@ class EventReporter:
                 # A Future is already running and belongs to the application, so it is only watched for errors.
                 if not gen.is_future(result):
                     self._pending.add(future)
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             raise
         except BaseException as failure:  # an on_event error must not fail the record
             self._failed(failure)
@@ -161,7 +160,7 @@ class EventReporter:
             for future in self._pending:
                 future.cancel()
 
-    def counts(self) -> Dict[str, int]:
+    def counts(self) -> dict[str, int]:
         """Return the number of events of each kind."""
         return dict(self._counts)
 
@@ -172,9 +171,9 @@ class BreakerLog:
     def __init__(self, group: str, breaker: CircuitBreaker) -> None:
         self._group = group
         self._breaker = breaker
-        self.reported: Optional[str] = None  # the error in the last warning, until the breaker is logged as closed
+        self.reported: str | None = None  # the error in the last warning, until the breaker is logged as closed
         self._log_once = LogOnce(log, BREAKER_WARNING_SECONDS)
-        self._expiry_logged_for: Optional[float] = None
+        self._expiry_logged_for: float | None = None
 
     def failed(self, error: BaseException, is_outage: bool, skip_advice: str = "") -> None:
         """Call this after each handler failure. `is_outage` means that it is one of the ``outage_errors``."""
@@ -229,7 +228,7 @@ def describe(error: BaseException) -> str:
     return summarize(error) + location(walk_tb(error.__traceback__), " (%s)")
 
 
-def location(stack: Iterable[Tuple[FrameType, int]], template: str) -> str:
+def location(stack: Iterable[tuple[FrameType, int]], template: str) -> str:
     """Fill `template` with the last line of application code among (frame, line number). Return "" if there is none."""
     frames = [(frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in stack]
     outside = [each for each in frames if not each[0].startswith(_KIEL)]
@@ -242,14 +241,14 @@ def origin(task: Task) -> str:
     return "%s[%d] at offset %d" % (task.record.topic, task.record.partition, task.record.offset)
 
 
-def partitions(tracker: RecordTracker, unbounded: Set[Task]) -> Dict[str, Dict[int, Dict[str, Any]]]:
+def partitions(tracker: RecordTracker, unbounded: set[Task]) -> dict[str, dict[int, dict[str, Any]]]:
     """Return {topic: {partition: its progress and the state of its oldest unfinished record}}.
 
     `unbounded` are the running records that no limit of process() applies to at the moment.
     """
-    found: Dict[str, Dict[int, Dict[str, Any]]] = {}
+    found: dict[str, dict[int, dict[str, Any]]] = {}
     for partition in tracker.partitions():
-        status: Dict[str, Any] = {
+        status: dict[str, Any] = {
             "committed": partition.committed.offset if partition.committed else None,
             "undone": partition.unfinished,
         }

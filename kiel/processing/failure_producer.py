@@ -1,9 +1,8 @@
 """Produces records to retry and dead-letter topics."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import TYPE_CHECKING, Any, Awaitable, Callable, List, Optional, Sequence, Set, Tuple
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any
 
 from kiel import clock, escaping
 from kiel.exc import ConfigurationError, DeadlineError, KielError, ProduceError, RecordTooLargeError, UncertainError
@@ -14,11 +13,9 @@ from kiel.processing.partition_state import Task
 from kiel.protocol.records import content_size
 from kiel.stored_errors import reset_traceback
 from kiel.type_aliases import TP
-
-if TYPE_CHECKING:
-    from kiel.processing.client_interfaces import Admin, OutputProducer
-    from kiel.producing.producer_interface import RecordMetadata
-    from kiel.protocol.records.record_interface import Record
+lazy from kiel.processing.client_interfaces import Admin, OutputProducer
+lazy from kiel.producing.producer_interface import RecordMetadata
+lazy from kiel.protocol.records.record_interface import Record
 
 log = escaping.logger(__name__)
 
@@ -80,7 +77,7 @@ class FailureProducer:
         return (await self._admin.list_offsets({topic: [partition]}))[topic][partition][1]
 
     async def check_other_groups(
-        self, names: FailureTopicNames, sources: List[str], delays: Sequence[int], has_dead_letters: bool
+        self, names: FailureTopicNames, sources: list[str], delays: Sequence[int], has_dead_letters: bool
     ) -> None:
         """Raise ConfigurationError if truncation gives a new group another group's retry or dead-letter topic.
 
@@ -89,7 +86,7 @@ class FailureProducer:
         # A pattern has no topics yet. A name that is truncated within the group id is the same for all of them.
         sources = sources or [""]
 
-        def default_names(group: str) -> Set[str]:
+        def default_names(group: str) -> set[str]:
             defaults = FailureTopicNames(group)
             found = set()
             if has_dead_letters and names.dead_letter_template is None:
@@ -123,10 +120,10 @@ class FailureProducer:
         self,
         name: str,
         record: Record,
-        headers: List[Tuple[str, Optional[bytes]]],
+        headers: list[tuple[str, bytes | None]],
         *,
-        origin: Optional[Task] = None,
-        partition: Optional[int] = None,
+        origin: Task | None = None,
+        partition: int | None = None,
         stored: Callable[[RecordMetadata], None] = lambda metadata: None,
     ) -> None:
         """Produce the record's key and raw value to topic `name`, and call `stored` with the RecordMetadata.
@@ -172,7 +169,7 @@ class FailureProducer:
                 if clock.now() + backoff > deadline:
                     raise
 
-    async def _raise_size_limit(self, refusal: RefusedRecordError) -> Optional[int]:
+    async def _raise_size_limit(self, refusal: RefusedRecordError) -> int | None:
         """Return the topic's resulting max.message.bytes, or None if that is unknown or not the cause."""
         if not refusal.compressed:
             return None

@@ -1,11 +1,11 @@
 """Finds, creates and configures retry and dead-letter topics, also on clusters that cap or omit topic configs."""
 
-from __future__ import annotations
-
 import asyncio
+import builtins
 import contextlib
 import math
-from typing import TYPE_CHECKING, Dict, Iterable, Iterator, List, Mapping, NamedTuple, Optional, Union
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
 
 from kiel import clock, escaping
 from kiel.exc import (
@@ -19,9 +19,7 @@ from kiel.exc import (
 from kiel.processing.failure_topic_names import RENAME, REPLAY_DELAY, collision_key
 from kiel.protocol.produce import ProduceRequest
 from kiel.stored_errors import reset_traceback
-
-if TYPE_CHECKING:
-    from kiel.processing.client_interfaces import Admin, Config, PartitionDescription
+lazy from kiel.processing.client_interfaces import Admin, Config, PartitionDescription
 
 log = escaping.logger(__name__)
 
@@ -59,7 +57,7 @@ class TopicSpec(NamedTuple):
 
     name: str
     source: str
-    delay: Optional[int] = None
+    delay: int | None = None
     partitions: int = 1
 
 
@@ -84,13 +82,13 @@ def needs_permission(operation: str, topic: str, alternative: str = "") -> Itera
         raise AuthorizationError(error.code, error.name, False, "topic " + topic, text) from error
 
 
-def _number(configs: Mapping[str, Config], name: str) -> Optional[int]:
+def _number(configs: Mapping[str, Config], name: str) -> int | None:
     """Return a numeric config, or None if the broker does not report it."""
     value = (configs[name].value or "") if name in configs else ""
     return int(value) if value.lstrip("-").isdecimal() else None
 
 
-def _retention(configs: Mapping[str, Config]) -> Optional[float]:
+def _retention(configs: Mapping[str, Config]) -> float | None:
     """Return how many ms a topic keeps records, or None if that is unknown."""
     if CLEANUP_POLICY in configs and configs[CLEANUP_POLICY].value == "compact":
         return math.inf
@@ -98,7 +96,7 @@ def _retention(configs: Mapping[str, Config]) -> Optional[float]:
     return math.inf if ms is not None and not 0 <= ms < 2**62 else ms
 
 
-def _min_replicas(source: Mapping[str, Config]) -> Optional[int]:
+def _min_replicas(source: Mapping[str, Config]) -> int | None:
     """Return the topic's own min.insync.replicas. Without one, it has the same default as any other topic."""
     is_set = MIN_REPLICAS in source and source[MIN_REPLICAS].source == "topic"
     return _number(source, MIN_REPLICAS) if is_set else None
@@ -113,7 +111,7 @@ def _as_config(retention: float) -> int:
     return -1 if retention == math.inf else int(retention)
 
 
-def config_candidates(source: Mapping[str, Config], delay: Optional[int]) -> List[Dict[str, Union[int, str]]]:
+def config_candidates(source: Mapping[str, Config], delay: int | None) -> list[dict[str, int | str]]:
     """Return configs for a new topic, best first: more than the source has, as much as it has, the defaults."""
     size = _number(source, MAX_BYTES)
     retention = _retention(source)
@@ -128,7 +126,7 @@ def config_candidates(source: Mapping[str, Config], delay: Optional[int]) -> Lis
         for ms in (ideal, _number(source, RETENTION_MS), None)
         for limit in (size and min(size + HEADER_BYTES, MAX_SIZE_LIMIT), size, None)
     )
-    found: List[Dict[str, Union[int, str]]] = [{name: value for name, value in pair if value} for pair in pairs]
+    found: list[dict[str, int | str]] = [{name: value for name, value in pair if value} for pair in pairs]
     # The brokers' defaults may compact the topic or limit its size.
     found.insert(0, {**found[0], CLEANUP_POLICY: "delete", RETENTION_BYTES: -1})
     min_replicas = _min_replicas(source)
@@ -145,8 +143,8 @@ class FailureTopicAdmin:
         self._admin = admin
         self._lock = asyncio.Lock()
         # {existing topic: {source topic: a lower bound on the partition count}}
-        self._known: Dict[str, Dict[str, int]] = {}
-        self._denials: Dict[str, _Denial] = {}
+        self._known: dict[str, dict[str, int]] = {}
+        self._denials: dict[str, _Denial] = {}
 
     @property
     def has_headers(self) -> bool:
@@ -161,11 +159,11 @@ class FailureTopicAdmin:
             text += "remove retry_later_ms, and set on_failure to 'skip', 'raise' or a callback"
             raise UnsupportedVersionError(text)
 
-    async def list(self) -> List[str]:
+    async def list(self) -> builtins.list[str]:
         """Return the names of all topics in the cluster."""
         return await self._admin.list_topics()
 
-    async def find(self, names: Iterable[str], needed: Mapping[str, int]) -> Dict[str, int]:
+    async def find(self, names: Iterable[str], needed: Mapping[str, int]) -> dict[str, int]:
         """Return {name: partition count} for those of `names` that exist, without creating any.
 
         Waits until the metadata shows the partition counts in `needed`. On timeout it raises DeadlineError, and the
@@ -205,7 +203,7 @@ class FailureTopicAdmin:
             if self._admin.cluster is not None:
                 self._admin.cluster.forget(name)
 
-    async def prepare(self, specs: List[TopicSpec]) -> None:
+    async def prepare(self, specs: builtins.list[TopicSpec]) -> None:
         """Create the missing topics, each with its source's partition count and replication factor.
 
         Retry topics grow with their source, because records keep their partition number.
@@ -222,7 +220,7 @@ class FailureTopicAdmin:
                     raise ConfigurationError(text % (spec.name, other, RENAME))
                 await self._prepare(spec, exists=other is not None)
 
-    def _unprepared(self, specs: List[TopicSpec]) -> List[TopicSpec]:
+    def _unprepared(self, specs: builtins.list[TopicSpec]) -> builtins.list[TopicSpec]:
         return [spec for spec in specs if self._known.get(spec.name, {}).get(spec.source, 0) < spec.partitions]
 
     async def _prepare(self, spec: TopicSpec, exists: bool) -> None:
@@ -261,10 +259,10 @@ class FailureTopicAdmin:
         return found[topic]
 
     async def _create(
-        self, name: str, partitions: int, replicas: Optional[int], candidates: List[Dict[str, Union[int, str]]]
-    ) -> Optional[Dict[str, Union[int, str]]]:
+        self, name: str, partitions: int, replicas: int | None, candidates: builtins.list[dict[str, int | str]]
+    ) -> dict[str, int | str] | None:
         """Return the first configs that the cluster accepts, or None if another member has created the topic."""
-        refusal: Optional[Exception] = None
+        refusal: Exception | None = None
         # Without any permission on it, an existing topic looks missing too.
         remedy = "create the topic with %d partitions if it is missing, and grant Write on it" % partitions
         for configs in candidates:
@@ -306,11 +304,11 @@ class FailureTopicAdmin:
             if error.name != "INVALID_PARTITIONS":
                 raise
 
-    async def size_limit(self, name: str) -> Optional[int]:
+    async def size_limit(self, name: str) -> int | None:
         """Return the topic's max.message.bytes, or None if the cluster does not report it."""
         return _number(await self._configs(name), MAX_BYTES)
 
-    async def raise_size_limit(self, name: str, size: int, compressed: int) -> Optional[int]:
+    async def raise_size_limit(self, name: str, size: int, compressed: int) -> int | None:
         """Raise max.message.bytes for a record, if the cluster allows it. Return the limit, or None if it is unknown.
 
         The broker may store the record uncompressed. The compressed size is for a cluster that caps the limit.
@@ -330,7 +328,7 @@ class FailureTopicAdmin:
             self._denials[name] = _Denial(compressed, limit, clock.now() + DENIAL_SECONDS)
             return limit
 
-    async def _set_config(self, name: str, config: str, value: Union[int, str]) -> bool:
+    async def _set_config(self, name: str, config: str, value: int | str) -> bool:
         """Return whether the cluster has accepted the change."""
         try:
             await self._admin.alter_configs("topic", {name: {config: value}})
@@ -340,9 +338,7 @@ class FailureTopicAdmin:
         log.info("set %s of topic %s to %s", config, name, value)
         return True
 
-    async def _replace_default(
-        self, name: str, configs: Mapping[str, Config], config: str, value: Union[int, str]
-    ) -> bool:
+    async def _replace_default(self, name: str, configs: Mapping[str, Config], config: str, value: int | str) -> bool:
         """Like ``_set_config``, but keep a value that has been set for this topic."""
         return configs[config].source != "topic" and await self._set_config(name, config, value)
 

@@ -1,9 +1,7 @@
 """The names of a consumer group's retry and dead-letter topics."""
 
-from __future__ import annotations
-
 import re
-from typing import Collection, Dict, Iterable, Optional, Tuple
+from collections.abc import Collection, Iterable
 
 from kiel import escaping, settings
 from kiel.coordination.offsets.stranded_retry_warning import DELAY
@@ -23,7 +21,7 @@ _PLACEHOLDER = re.compile(r"\{(?:group|topic|delay)\}")
 _ILLEGAL = re.compile("[^A-Za-z0-9._-]")
 
 
-def check_template(setting: str, template: Optional[str], has_delay: bool) -> Optional[str]:
+def check_template(setting: str, template: str | None, has_delay: bool) -> str | None:
     """Return a name template or None. Raises ConfigurationError if it is invalid."""
     if template is None:
         return None
@@ -50,15 +48,15 @@ def is_retry_topic(name: str) -> bool:
     return "retry" in name.lower() and DELAY.search(name) is not None
 
 
-def split_dead_letter_topic(name: str) -> Optional[Tuple[str, str]]:
+def split_dead_letter_topic(name: str) -> tuple[str, str] | None:
     """Return a (group, topic) whose default dead-letter topic has this name, or None."""
     found = re.match(r"dlq\.([^.]*)\.(.+)", name)
     return None if found is None else (found[1], found[2])
 
 
-def check_distinct(names: Iterable[Tuple[str, str]]) -> None:
+def check_distinct(names: Iterable[tuple[str, str]]) -> None:
     """Raise ConfigurationError if two of these (name, source topic) would share a topic."""
-    sources: Dict[str, str] = {}
+    sources: dict[str, str] = {}
     for name, source in names:
         other = sources.setdefault(collision_key(name), source)
         if other != source:
@@ -73,7 +71,7 @@ def collision_key(name: str) -> str:
 class FailureTopicNames:
     """Expands the validated templates. Without one, names are ``retry.GROUP.TOPIC.DELAY`` and ``dlq.GROUP.TOPIC``."""
 
-    def __init__(self, group: str, retry: Optional[str] = None, dead_letter: Optional[str] = None) -> None:
+    def __init__(self, group: str, retry: str | None = None, dead_letter: str | None = None) -> None:
         self.group = group
         self.retry_template = retry
         self.dead_letter_template = dead_letter
@@ -114,7 +112,7 @@ class FailureTopicNames:
             raise ConfigurationError(text % (name, settings.MOST_TOPIC_CHARACTERS, RENAME))
         return name
 
-    def retry_topics(self, topics: Iterable[str], names: Iterable[str]) -> Dict[str, Dict[str, int]]:
+    def retry_topics(self, topics: Iterable[str], names: Iterable[str]) -> dict[str, dict[str, int]]:
         """Return {topic: {name: delay}} for those of `names` that are retry topics of `topics`."""
         existing = set(names)
         delays = {int(number) * (1 if ms else 1000) for name in existing for number, ms in DELAY.findall(name)}

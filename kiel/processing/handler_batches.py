@@ -3,12 +3,11 @@
 Like the RecordTracker, it has no clock: callers pass `now` in seconds.
 """
 
-from __future__ import annotations
-
 import collections
 import heapq
 import itertools
-from typing import Callable, Counter, Deque, Dict, Iterable, List, Optional, Tuple
+from collections import Counter
+from collections.abc import Callable, Iterable
 
 from kiel.processing.partition_state import PartitionState, Task
 from kiel.processing.record_tracker import RecordTracker
@@ -35,7 +34,7 @@ class HandlerBatches:
         size: int,
         wait: float,
         is_by_partition: bool,
-        intake_limit: Callable[[PartitionState, float], Optional[str]],
+        intake_limit: Callable[[PartitionState, float], str | None],
         on_limited: Callable[[int, str], None],
         has_last_records: Callable[[Iterable[PartitionState]], bool],
     ) -> None:
@@ -46,8 +45,10 @@ class HandlerBatches:
         self._intake_limit = intake_limit
         self._on_limited = on_limited
         self._has_last_records = has_last_records
-        self._gather: Callable[[float], List[Task]] = self._partition_batch if is_by_partition else self._mixed_batch
-        self._closed: Deque[List[Task]] = collections.deque()  # single records and halves, which take no others
+        self._gather: Callable[[float], list[Task]] = self._partition_batch if is_by_partition else self._mixed_batch
+        self._closed: collections.deque[list[Task]] = (
+            collections.deque()
+        )  # single records and halves, which take no others
         self._waiting = _WaitingRecords()
         self._opened_at = 0.0  # when the first of them was added
         tracker.on_queued = self._waiting.note_queued
@@ -56,9 +57,9 @@ class HandlerBatches:
         """The number of records that have not been taken yet."""
         return sum(map(len, self._closed)) + len(self._waiting.heap)
 
-    def extend(self, tasks: List[Task], now: float) -> None:
+    def extend(self, tasks: list[Task], now: float) -> None:
         """Queue records that are ready for their handler."""
-        halves: Dict[object, List[Task]] = {}
+        halves: dict[object, list[Task]] = {}
         suspects_records = self._tracker.suspects_records
         if not self._waiting.heap:
             self._opened_at = now
@@ -79,9 +80,9 @@ class HandlerBatches:
         # The newest halves go first. If every call fails, single records then open the circuit breaker early.
         self._closed.extendleft(reversed(halves.values()))
 
-    def take(self, now: float, slots: int) -> List[List[Task]]:
+    def take(self, now: float, slots: int) -> list[list[Task]]:
         """Return at most `slots` batches to handle now."""
-        found: List[List[Task]] = []
+        found: list[list[Task]] = []
         while len(found) < slots:
             tasks = self._closed.popleft() if self._closed else self._gather(now)
             if not tasks:
@@ -97,7 +98,7 @@ class HandlerBatches:
             return False
         return now >= due or (not self._tracker.has_ready and self._has_last_records(self._waiting.partitions))
 
-    def _mixed_batch(self, now: float) -> List[Task]:
+    def _mixed_batch(self, now: float) -> list[Task]:
         """Return a batch of the oldest records, unless it should wait for more."""
         count = min(self._size, len(self._waiting.heap))
         if count < self._size and not self._is_due(now):
@@ -107,7 +108,7 @@ class HandlerBatches:
             self._on_limited(count, limit)
         return [self._waiting.pop() for _ in range(count)]
 
-    def _mixed_limit(self, now: float) -> Optional[str]:
+    def _mixed_limit(self, now: float) -> str | None:
         """Return why the incomplete batch holds up a backlog, or None."""
         waiting = self._waiting
         if self._tracker.has_ready:
@@ -124,7 +125,7 @@ class HandlerBatches:
                 return KEY_LIMIT if waiting.backlog > len(waiting.heap) else limit
         return None
 
-    def _partition_batch(self, now: float) -> List[Task]:
+    def _partition_batch(self, now: float) -> list[Task]:
         """Return one partition's batch that need not wait for more. Only each partition's first record is queued."""
         if self._is_due(now):
             return self._with_following(self._waiting.pop())
@@ -139,15 +140,15 @@ class HandlerBatches:
                 return tasks
         return []
 
-    def _partition_limit(self, partition: PartitionState, now: float) -> Optional[str]:
+    def _partition_limit(self, partition: PartitionState, now: float) -> str | None:
         if self._tracker.lacks_slots:
             return CONCURRENCY_LIMIT
         return None if partition.is_closing else self._intake_limit(partition, now)
 
-    def _with_following(self, first: Task) -> List[Task]:
+    def _with_following(self, first: Task) -> list[Task]:
         return [first, *self._tracker.follow(first, self._size - 1)]
 
-    def next_due(self) -> Optional[float]:
+    def next_due(self) -> float | None:
         """Return the time at which an incomplete batch is due.
 
         The time that a record has waited for its key counts, or else the wait would limit each key's throughput. It
@@ -166,10 +167,10 @@ class _WaitingRecords:
     """
 
     def __init__(self) -> None:
-        self.heap: List[Tuple[float, int, Task]] = []
+        self.heap: list[tuple[float, int, Task]] = []
         self.partitions: Counter[PartitionState] = collections.Counter()
         self.backlog = 0
-        self._backlogs: Dict[Task, int] = {}
+        self._backlogs: dict[Task, int] = {}
         self._numbers = itertools.count()
 
     def add(self, task: Task) -> None:

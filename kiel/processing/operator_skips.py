@@ -1,8 +1,6 @@
 """Lets ``kiel groups skip`` finish a record that ``process()`` keeps retrying."""
 
-from __future__ import annotations
-
-from typing import Callable, Optional
+from collections.abc import Callable
 
 from kiel.processing import events
 from kiel.processing.context import ProcessingContext
@@ -14,7 +12,7 @@ def advice(context: ProcessingContext, task: Task) -> str:
     return context.holds.skip_advice(task.tp, task.offset)
 
 
-def offer(context: ProcessingContext, task: Task, end_wait: Optional[Callable[[], bool]] = None) -> None:
+def offer(context: ProcessingContext, task: Task, end_wait: Callable[[], bool] | None = None) -> None:
     """Call this when a failed record's retry is scheduled.
 
     `end_wait` cancels that retry, and returns False if it cannot. By default, the retry is one of the tracker's.

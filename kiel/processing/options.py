@@ -1,13 +1,12 @@
 """Validates the arguments of ``process()``."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import inspect
 import random
 import sys
 import time
-from typing import Any, Callable, List, Mapping, Optional, TypeVar
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
 
 from tornado import gen
 
@@ -36,7 +35,7 @@ class Options:
         def required(name: str, check: Callable[..., T], *limits: Any) -> T:
             return check(name, arguments[name], *limits)
 
-        def optional(name: str, check: Callable[..., T], *limits: Any) -> Optional[T]:
+        def optional(name: str, check: Callable[..., T], *limits: Any) -> T | None:
             return None if arguments[name] is None else required(name, check, *limits)
 
         self._backoff_ms = required("backoff_ms", settings.number, 1)
@@ -48,11 +47,11 @@ class Options:
         self.max_attempts = required("max_attempts", settings.whole, 1)
         self.on_failure = required("on_failure", _failure_action)
         self.retry_later = _delays(arguments["retry_later_ms"], self.ordering)
-        self.batch_size: Optional[int] = optional("batch_size", settings.whole, 1)
+        self.batch_size: int | None = optional("batch_size", settings.whole, 1)
         self.batch_wait = required("batch_wait_ms", settings.number, 0) / 1000.0
         self.on_event = optional("on_event", settings.function)
         self.executor = _executor(arguments["executor"])
-        self.rate: Optional[float] = optional("max_records_per_second", settings.number, 0.0001)
+        self.rate: float | None = optional("max_records_per_second", settings.number, 0.0001)
         self.names = FailureTopicNames(
             group_name,
             check_template("retry_topic", arguments["retry_topic"], has_delay=True),
@@ -84,7 +83,7 @@ def _failure_action(name: str, value: Any) -> Any:
     return value if callable(value) else settings.one_of(name, value, ON_FAILURE)
 
 
-def check_handler(handler: object, executor: Optional[concurrent.futures.Executor]) -> Callable[..., Any]:
+def check_handler(handler: object, executor: concurrent.futures.Executor | None) -> Callable[..., Any]:
     """Return `handler`, or raise ConfigurationError if it cannot be called."""
     if inspect.iscoroutine(handler):
         handler.close()
@@ -97,7 +96,7 @@ def check_handler(handler: object, executor: Optional[concurrent.futures.Executo
     return handler
 
 
-def _delays(given: Any, ordering: str) -> List[int]:
+def _delays(given: Any, ordering: str) -> list[int]:
     """Validate `retry_later_ms` and return it as an ascending list."""
     delays = list(given) if isinstance(given, (tuple, list)) else [given]
     for delay in delays:
@@ -110,7 +109,7 @@ def _delays(given: Any, ordering: str) -> List[int]:
     return delays
 
 
-def _executor(executor: object) -> Optional[concurrent.futures.Executor]:
+def _executor(executor: object) -> concurrent.futures.Executor | None:
     if executor is None:
         return None
     if not isinstance(executor, concurrent.futures.Executor):

@@ -1,8 +1,7 @@
 """Output records that handlers return."""
 
-from __future__ import annotations
-
-from typing import Any, Callable, List, NamedTuple, Optional
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
 from kiel import futures
 from kiel.exc import ConfigurationError, UsageError
@@ -19,7 +18,7 @@ class Message(NamedTuple):
     topic: str
     message: Any
     key: Any = None
-    partition: Optional[int] = None
+    partition: int | None = None
     timestamp: Any = None
     headers: Any = None
 
@@ -35,7 +34,7 @@ def has_messages(result: Any, depth: int = 2) -> bool:
     return depth > 0 and isinstance(result, (list, tuple)) and any(has_messages(each, depth - 1) for each in result)
 
 
-def to_messages(result: Any, serialize: Callable[[Message], Message]) -> List[Message]:
+def to_messages(result: Any, serialize: Callable[[Message], Message]) -> list[Message]:
     """Convert a handler's result (a Message or a list of them) to a list of serialized Messages."""
     messages = [result] if isinstance(result, Message) else result
     if not isinstance(messages, (list, tuple)) or not all(isinstance(each, Message) for each in messages):
@@ -47,7 +46,7 @@ def to_messages(result: Any, serialize: Callable[[Message], Message]) -> List[Me
         raise RefusedResultError(str(error)) from error
 
 
-async def with_schema_ids(messages: List[Message]) -> List[Message]:
+async def with_schema_ids(messages: list[Message]) -> list[Message]:
     """Wait until every key and value is bytes. They join a transaction only then, so an outage aborts none."""
     for index, each in enumerate(messages):
         while type(each.message) is Deferred or type(each.key) is Deferred:

@@ -1,10 +1,9 @@
 """Keeps the errors that ``process()`` retries outside handlers, so that health checks see those that never end."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
-from typing import Any, Callable, Dict, Hashable, List, Optional, Set, Tuple
+from collections.abc import Callable, Hashable
+from typing import Any
 
 from kiel import clock, escaping
 from kiel.exc import BrokerConnectionError, BrokerError, DeadlineError, NoBrokersError, UncertainError
@@ -38,7 +37,7 @@ class _Recurrence:
     first_at: float
     last_at: float
     expires_at: float
-    callers: Set[Hashable]  # those for which the step has not succeeded since
+    callers: set[Hashable]  # those for which the step has not succeeded since
     started_at: float  # of the first failed attempt
     is_delay_logged: bool = False
 
@@ -52,15 +51,15 @@ class RecurringErrors:
     def __init__(self, group: str, is_outage: Callable[[], bool]) -> None:
         self._is_outage = is_outage
         self._group = group
-        self._steps: Dict[Tuple[str, Hashable], _Recurrence] = {}
-        self._unreadable: Dict[str, Tuple[str, float]] = {}  # {topic: (error, expiry)}
+        self._steps: dict[tuple[str, Hashable], _Recurrence] = {}
+        self._unreadable: dict[str, tuple[str, float]] = {}  # {topic: (error, expiry)}
         self._warnings = LogOnce(log, INTERVAL_SECONDS)
 
     def retrying(
         self,
         step: str,
         error: BaseException,
-        topic: Optional[str] = None,
+        topic: str | None = None,
         pause: float = 0.0,
         detail: str = "",
         caller: Hashable = None,
@@ -92,7 +91,7 @@ class RecurringErrors:
             log.warning(_RETRYING, self._group, step, error)
 
     def _keep(
-        self, step: str, error: BaseException, topic: Optional[str], pause: float, caller: Hashable, started_at: float
+        self, step: str, error: BaseException, topic: str | None, pause: float, caller: Hashable, started_at: float
     ) -> _Recurrence:
         now = clock.now()
         key = step, topic
@@ -103,7 +102,7 @@ class RecurringErrors:
         recurrence.callers.add(caller)
         return recurrence
 
-    def succeeded(self, step: str, topic: Optional[str] = None, caller: Hashable = None) -> None:
+    def succeeded(self, step: str, topic: str | None = None, caller: Hashable = None) -> None:
         """End the error, unless the step still fails for another caller."""
         recurrence = self._steps.get((step, topic))
         if recurrence is not None:
@@ -121,16 +120,16 @@ class RecurringErrors:
     def note_readable(self, topic: str) -> None:
         self._unreadable.pop(topic, None)
 
-    def unreadable(self) -> Set[str]:
+    def unreadable(self) -> set[str]:
         if self._unreadable:
             now = clock.now()
             self._unreadable = {topic: each for topic, each in self._unreadable.items() if each[1] > now}
         return set(self._unreadable)
 
-    def health(self) -> Dict[str, Any]:
+    def health(self) -> dict[str, Any]:
         """Return the ``errors`` and ``unreadable`` entries of the status."""
         now = clock.now()
-        errors: List[Dict[str, Any]] = [
+        errors: list[dict[str, Any]] = [
             {"step": step, "topic": topic, "error": each.text, "seconds": round(each.last_at - each.first_at, 3)}
             for (step, topic), each in self._steps.items()
             if each.expires_at > now

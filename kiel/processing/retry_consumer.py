@@ -1,12 +1,10 @@
 """Reads the retry topics of the owned partitions and delivers each record when it is due."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import operator
 import time
-from typing import TYPE_CHECKING, Callable, Collection, Dict, Iterable, List, Mapping, Optional, Set, Tuple
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 from tornado.ioloop import IOLoop
 
@@ -21,11 +19,9 @@ from kiel.processing.record_feeder import next_records, retry_or_raise
 from kiel.processing.retry_topics import PendingRetryScan, is_follower, original
 from kiel.protocol.records import content_size
 from kiel.type_aliases import TP
-
-if TYPE_CHECKING:
-    from kiel.coordination.offsets.commits import Committed
-    from kiel.processing.client_interfaces import RetryTopicReader
-    from kiel.protocol.records.record_interface import Record
+lazy from kiel.coordination.offsets.commits import Committed
+lazy from kiel.processing.client_interfaces import RetryTopicReader
+lazy from kiel.protocol.records.record_interface import Record
 
 log = escaping.logger(__name__)
 
@@ -63,16 +59,16 @@ class RetryConsumer:
         self._loop = context.loop
         self._reader = reader
         self._on_deleted = on_deleted
-        self._reading: Dict[str, asyncio.Future[None]] = {}
+        self._reading: dict[str, asyncio.Future[None]] = {}
         self._due = DelayQueue()
-        self._due_times: Dict[TP, DueTimes] = {}  # for every retry partition that is being read
+        self._due_times: dict[TP, DueTimes] = {}  # for every retry partition that is being read
         self._alarm = clock.Alarm(IOLoop.current(), self.deliver_due)
-        self._scans: Dict[TP, PendingRetryScan] = {}
+        self._scans: dict[TP, PendingRetryScan] = {}
         self._scanned: asyncio.Future[None] = self._loop.create_future()
         # {source partition: {offset: timestamp}} of uncommitted records that are already in a retry topic
-        self._forwarded: Dict[TP, Dict[int, Optional[int]]] = {}
+        self._forwarded: dict[TP, dict[int, int | None]] = {}
         # {retry partition: its source partition} for recreated topics, until they are discovered again
-        self._recreated: Dict[TP, TP] = {}
+        self._recreated: dict[TP, TP] = {}
         self._wakeup: asyncio.Future[None] = self._loop.create_future()
         # It may fail before `run` awaits it.
         self._failed: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
@@ -101,7 +97,7 @@ class RetryConsumer:
                 committed_at = clock.now()
                 self._tracker.commit_again(self._due_times)
 
-    def _discard(self, tps: List[TP]) -> None:
+    def _discard(self, tps: list[TP]) -> None:
         """Discard the state of partitions whose topic was deleted."""
         for name in sorted({name for name, _ in tps}):
             text = "group %s: retry topic %s was deleted; any records that were waiting in it are lost"
@@ -120,7 +116,7 @@ class RetryConsumer:
 
     # -- assignment
 
-    async def begin(self, committed: Mapping[TP, Optional[Committed]]) -> Set[TP]:
+    async def begin(self, committed: Mapping[TP, Committed | None]) -> set[TP]:
         """Start reading the retry partitions for `committed`, which is {source partition: its Committed or None}.
 
         Returns the source partitions whose retry partitions are not scanned yet.
@@ -131,7 +127,7 @@ class RetryConsumer:
             await self.wait_for_scan(end - clock.now())
         return unready | self._unscanned().intersection(committed)
 
-    def _unscanned(self) -> Set[TP]:
+    def _unscanned(self) -> set[TP]:
         return set(map(self._tracker.source_of, self._scans))
 
     async def wait_for_scan(self, seconds: float) -> None:
@@ -140,9 +136,9 @@ class RetryConsumer:
             self._scanned = self._loop.create_future()
         await asyncio.wait([self._scanned], timeout=seconds)
 
-    async def _discover(self, committed: Mapping[TP, Optional[Committed]], is_new: bool = False) -> Set[TP]:
+    async def _discover(self, committed: Mapping[TP, Committed | None], is_new: bool = False) -> set[TP]:
         """Start reading new retry partitions. Return the source partitions of those that have no leader."""
-        highest: Dict[str, int] = {}
+        highest: dict[str, int] = {}
         for topic, partition in committed:
             highest[topic] = max(partition, highest.get(topic, 0))
         existing = await self._context.retries.find(highest, is_new)
@@ -177,7 +173,7 @@ class RetryConsumer:
                     )
         return {source for tp, (source, _) in new.items() if tp not in extents or source not in redelivered}
 
-    async def _redelivered(self, committed: Mapping[TP, Optional[Committed]]) -> Dict[TP, range]:
+    async def _redelivered(self, committed: Mapping[TP, Committed | None]) -> dict[TP, range]:
         """Return the offsets that each source partition redelivers after a reset. Omit it if that is not known yet."""
         reset = {
             tp: each.offset for tp, each in committed.items() if each and commit_metadata.is_reset(each.metadata or "")
@@ -188,7 +184,7 @@ class RetryConsumer:
             found[tp] = range(reset[tp], end) if reset[tp] >= first else range(0)
         return found
 
-    def _start_of(self, tp: TP, committed: Optional[Committed], first: int, end: int) -> Tuple[int, str]:
+    def _start_of(self, tp: TP, committed: Committed | None, first: int, end: int) -> tuple[int, str]:
         """Return a retry partition's starting offset and commit metadata. Warn if waiting records have expired."""
         offset = 0 if committed is None else committed.offset
         if offset < first:
@@ -242,7 +238,7 @@ class RetryConsumer:
 
     # -- records
 
-    def forwarded(self, tp: TP) -> Optional[Dict[int, Optional[int]]]:
+    def forwarded(self, tp: TP) -> dict[int, int | None] | None:
         """Return {offset: timestamp} of the partition's uncommitted records that are already in a retry topic."""
         return self._forwarded.get(tp)
 
@@ -252,7 +248,7 @@ class RetryConsumer:
             self._due_times[tp].note_written(offset + 1, clock.now())
 
     async def _read(self, name: str) -> None:
-        def read() -> asyncio.Future[List[Record]]:
+        def read() -> asyncio.Future[list[Record]]:
             return self._reader.consume_records(name, max_records=self._limit(name))
 
         def failed(error: KielError) -> float:
@@ -271,8 +267,8 @@ class RetryConsumer:
             return SCAN_RECORDS
         return READ_RECORDS if self._due.size < self._reader.prefetch_bytes else 1
 
-    def _take(self, name: str, records: List[Record]) -> None:
-        runs: Dict[int, List[Record]] = {}
+    def _take(self, name: str, records: list[Record]) -> None:
+        runs: dict[int, list[Record]] = {}
         for number, run in itertools.groupby(records, operator.attrgetter("partition")):
             runs.setdefault(number, []).extend(run)
         for number, found in runs.items():
@@ -285,7 +281,7 @@ class RetryConsumer:
             self._follow(tp)
         self.deliver_due()
 
-    def _enqueue(self, tp: TP, records: List[Record]) -> None:
+    def _enqueue(self, tp: TP, records: list[Record]) -> None:
         if records[0].offset < self._tracker.position(tp):
             # The topic was recreated. It will be discovered again as a new one.
             self._on_deleted([tp])
@@ -374,7 +370,7 @@ class RetryConsumer:
 
     async def close(self) -> None:
         self._alarm.stop()
-        jobs: List[asyncio.Future[None]] = list(self._reading.values())
+        jobs: list[asyncio.Future[None]] = list(self._reading.values())
         for job in jobs:
             job.cancel()
         self.drop(list(self._due_times))

@@ -7,31 +7,17 @@ A record that only follows an older one of its key has no delay of its own.
 ``retry.GROUP.TOPIC.0s`` holds replayed records, such as those from ``kiel replay``.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import (
-    TYPE_CHECKING,
-    Callable,
-    Collection,
-    Dict,
-    Hashable,
-    Iterable,
-    List,
-    Mapping,
     NamedTuple,
-    Optional,
-    Sequence,
-    Tuple,
 )
 
 from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.failure_topic_admin import TopicSpec
 from kiel.processing.failure_topic_names import REPLAY_DELAY, FailureTopicNames
 from kiel.processing.partition_state import Task
-
-if TYPE_CHECKING:
-    from kiel.producing.producer_interface import RecordMetadata
-    from kiel.protocol.records.record_interface import Record
+lazy from kiel.producing.producer_interface import RecordMetadata
+lazy from kiel.protocol.records.record_interface import Record
 
 # Headers with the original record's topic, offset and timestamp, and its failed attempts so far
 TOPIC = "kiel.record.topic"
@@ -50,8 +36,8 @@ ERROR_CHARACTERS = 512
 
 
 def headers_of(
-    record: Record, attempts: int, group: Optional[str] = None, error: Optional[str] = None
-) -> List[Tuple[str, Optional[bytes]]]:
+    record: Record, attempts: int, group: str | None = None, error: str | None = None
+) -> list[tuple[str, bytes | None]]:
     """Return the record's headers followed by those that identify the original record."""
     fields = {
         TOPIC: record.topic,
@@ -65,11 +51,11 @@ def headers_of(
     return [*_without_own(record.headers), *own]
 
 
-def _without_own(headers: Iterable[Tuple[str, Optional[bytes]]]) -> List[Tuple[str, Optional[bytes]]]:
+def _without_own(headers: Iterable[tuple[str, bytes | None]]) -> list[tuple[str, bytes | None]]:
     return [(name, value) for name, value in headers if name not in OWN]
 
 
-def _first_headers(headers: List[Tuple[str, Optional[bytes]]]) -> List[Tuple[str, Optional[bytes]]]:
+def _first_headers(headers: list[tuple[str, bytes | None]]) -> list[tuple[str, bytes | None]]:
     """Return the original headers. Those of `headers_of` follow them, and trace headers may follow those."""
     names = [name for name, _ in headers]
     return headers[: names.index(TOPIC)] if TOPIC in names else _without_own(headers)
@@ -80,10 +66,10 @@ class Original(NamedTuple):
 
     record: Record
     attempts: int
-    error: Optional[str]
+    error: str | None
 
 
-def is_for(headers: Mapping[str, Optional[bytes]], topic: bytes, group: bytes) -> bool:
+def is_for(headers: Mapping[str, bytes | None], topic: bytes, group: bytes) -> bool:
     """Whether a retry record belongs to this source topic and group.
 
     Groups may share a retry topic: by a custom name, or as topic "a" of group "b.c" and topic "c.a" of group "b".
@@ -91,7 +77,7 @@ def is_for(headers: Mapping[str, Optional[bytes]], topic: bytes, group: bytes) -
     return headers.get(TOPIC) in (topic, None) and headers.get(GROUP) in (group, None)
 
 
-def original(record: Record, topic: str, group: str) -> Optional[Original]:
+def original(record: Record, topic: str, group: str) -> Original | None:
     """Restore the original record, or return None if it is for another topic or group.
 
     Without kiel's headers, it keeps its own offset and timestamp.
@@ -119,7 +105,7 @@ def is_follower(record: Record) -> bool:
     return headers.get(ATTEMPTS) == b"0" and ERROR not in headers
 
 
-def header_number(value: Optional[bytes]) -> Optional[int]:
+def header_number(value: bytes | None) -> int | None:
     """Return a header's offset, timestamp or count, or None if it is missing or invalid. -1 means no timestamp."""
     try:
         number = int(value) if value is not None and len(value) <= 20 else None
@@ -140,20 +126,20 @@ class RetryTopics:
         names: FailureTopicNames,
         topics: FailureProducer,
         delays: Sequence[int],
-        subscribed: Callable[[], List[str]],
+        subscribed: Callable[[], list[str]],
     ) -> None:
         self._names = names
         self._topics = topics
         self._delays = delays
         self._subscribed = subscribed
         # {source topic: {name: delay}}, including the replay topic and former delays
-        self._candidates: Dict[str, Dict[str, int]] = {}
+        self._candidates: dict[str, dict[str, int]] = {}
 
     def check_names(self, topics: Collection[str], delays: Iterable[int] = ()) -> None:
         """Raise ConfigurationError if source topics would share a retry topic, for a configured delay or `delays`."""
         self._names.check_retry_topics(topics, {*self._delays, *delays})
 
-    async def find(self, highest: Mapping[str, int], is_new: bool = False) -> Dict[str, Dict[str, Tuple[int, int]]]:
+    async def find(self, highest: Mapping[str, int], is_new: bool = False) -> dict[str, dict[str, tuple[int, int]]]:
         """Return {source topic: {retry topic: (delay, partition count)}}.
 
         `highest` is {source topic: highest partition number}. The topics for the configured delays are created with all
@@ -183,11 +169,11 @@ class RetryTopics:
             for topic in highest
         }
 
-    def forget(self, topic: str) -> List[str]:
+    def forget(self, topic: str) -> list[str]:
         """Forget an unsubscribed topic, and return the names of its retry topics."""
         return list(self._candidates.pop(topic, ()))
 
-    def next_delay(self, delay: int) -> Optional[int]:
+    def next_delay(self, delay: int) -> int | None:
         """Return the next longer delay, or None if `delay` was the last."""
         return next((each for each in self._delays if each > delay), None)
 
@@ -223,9 +209,9 @@ class PendingRetryScan:
         self.end = end
         self._committed = committed
         self._redelivered = redelivered
-        self.keys: Dict[Hashable, int] = {}
-        self.forwarded: Dict[int, Optional[int]] = {}
-        self.stale: List[Tuple[int, int]] = []
+        self.keys: dict[Hashable, int] = {}
+        self.forwarded: dict[int, int | None] = {}
+        self.stale: list[tuple[int, int]] = []
         self._is_in_stale_range = False
 
     def add(self, records: Iterable[Record]) -> None:

@@ -1,9 +1,8 @@
 """Reports a record that stops its share partition, by being unfinished at the start of a full delivery window."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import Callable, Dict, NamedTuple
+from collections.abc import Callable
+from typing import NamedTuple
 
 from kiel import clock, escaping
 from kiel.exc import KielError
@@ -36,14 +35,14 @@ class ShareWindowMonitor:
         self._context = context
         self._fetcher = fetcher
         self._demand = demand
-        self._blocking: Dict[TP, Task] = {}
+        self._blocking: dict[TP, Task] = {}
         self._warnings = LogOnce(log, WARNING_SECONDS)
 
     def is_full(self, tp: TP) -> bool:
         return tp in self._blocking and self._blocking[tp].state != DONE
 
     async def run(self) -> None:
-        progress: Dict[TP, _Progress] = {}
+        progress: dict[TP, _Progress] = {}
         while True:
             await asyncio.sleep(CHECK_SECONDS)
             before = progress

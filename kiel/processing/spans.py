@@ -1,16 +1,13 @@
 """OpenTelemetry spans for handler calls, if the application uses OpenTelemetry."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
-from typing import TYPE_CHECKING, Any, Callable, Dict, Iterator, List, Optional
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from kiel import futures, tracing
 from kiel.processing.events import message_of
-
-if TYPE_CHECKING:
-    from kiel.protocol.records.record_interface import Record
+lazy from kiel.protocol.records.record_interface import Record
 
 
 class Spans:
@@ -31,7 +28,7 @@ class Spans:
         """Whether the application uses OpenTelemetry."""
         return tracing.api() is not None
 
-    async def begin(self, records: List[Record]) -> Any:
+    async def begin(self, records: list[Record]) -> Any:
         """Start a handler's span for these raw Records, and make it current for the rest of the asyncio task.
 
         If the span cannot be recorded, this makes its parent context current and returns None. It also returns None if
@@ -54,7 +51,7 @@ class Spans:
             tracing.log_failure(error)
             return None
 
-    def end(self, span: Any, error: Optional[BaseException]) -> None:
+    def end(self, span: Any, error: BaseException | None) -> None:
         """End the span with the handler's error, or None on success."""
         try:
             try:
@@ -90,7 +87,7 @@ class Spans:
         links = _links(trace, context, None)
         return tracer.start_span("process %s" % record.topic, context, trace.SpanKind.CONSUMER, attributes, links)
 
-    async def _start_batch(self, tracer: Any, records: List[Record], context: Any) -> Any:
+    async def _start_batch(self, tracer: Any, records: list[Record], context: Any) -> Any:
         """Start a batch's span as the root of a new trace, in an empty `context`."""
         trace = tracing.api()
         links = await futures.in_slices(_batch_links(trace, records))
@@ -106,7 +103,7 @@ class Spans:
                 attributes[tracing.PARTITION] = str(partition)
         return tracer.start_span(name, context, trace.SpanKind.CONSUMER, attributes, links)
 
-    def _attributes(self) -> Dict[str, Any]:
+    def _attributes(self) -> dict[str, Any]:
         return dict(tracing.operation("process", self._client_id), **{"messaging.consumer.group.name": self._group})
 
 
@@ -133,7 +130,7 @@ def in_trace_of(record: Record, function: Callable[..., Any], *arguments: Any) -
     contextvars.copy_context().run(call)
 
 
-def _location(record: Record) -> Dict[str, Any]:
+def _location(record: Record) -> dict[str, Any]:
     return {
         tracing.TOPIC: record.topic,
         tracing.PARTITION: str(record.partition),
@@ -141,15 +138,15 @@ def _location(record: Record) -> Dict[str, Any]:
     }
 
 
-def _batch_links(trace: Any, records: List[Record]) -> Iterator[List[Any]]:
+def _batch_links(trace: Any, records: list[Record]) -> Iterator[list[Any]]:
     """Build the links to the records' producer spans incrementally."""
-    links: List[Any] = []
+    links: list[Any] = []
     for record in records:
         links += _links(trace, tracing.context_in(record.headers), _location(record))
         yield links
 
 
-def _links(trace: Any, context: Any, attributes: Optional[Dict[str, Any]]) -> List[Any]:
+def _links(trace: Any, context: Any, attributes: dict[str, Any] | None) -> list[Any]:
     """Return a list with a link to the context's span, or an empty list if it has none."""
     origin = trace.get_current_span(context).get_span_context()
     return [trace.Link(origin, attributes)] if origin.is_valid else []

@@ -1,10 +1,8 @@
 """The source and retry partitions that ``process()`` owns: their buffered records, and the offsets to commit."""
 
-from __future__ import annotations
-
 import collections
 import math
-from typing import TYPE_CHECKING, Callable, Collection, Dict, Hashable, Iterable, List, Optional, Set
+from collections.abc import Callable, Collection, Hashable, Iterable
 
 from kiel.processing import commit_metadata
 from kiel.processing.backoff_scheduler import BackoffScheduler
@@ -12,9 +10,7 @@ from kiel.processing.buffer_usage import BufferUsage
 from kiel.processing.key_queues import KeyQueues
 from kiel.processing.partition_state import NO_LIMIT, NONE, RUNNING, WAITING, Commit, Entry, PartitionState, Task
 from kiel.type_aliases import TP
-
-if TYPE_CHECKING:
-    from kiel.protocol.records.record_interface import Record
+lazy from kiel.protocol.records.record_interface import Record
 
 
 class TrackedPartitions:
@@ -40,7 +36,7 @@ class TrackedPartitions:
         schedule: BackoffScheduler,
         max_characters: int = commit_metadata.MAX_CHARACTERS,
         is_exact: bool = False,
-        buffer: Optional[BufferUsage] = None,
+        buffer: BufferUsage | None = None,
     ) -> None:
         self._concurrency = concurrency
         self._max_attempts = max_attempts
@@ -52,14 +48,14 @@ class TrackedPartitions:
         # Partitions with ready records, in round-robin order
         self._turns: collections.OrderedDict[PartitionState, None] = collections.OrderedDict()
         self.is_open: Callable[[TP], bool] = lambda source: True
-        self.on_queued: Optional[Callable[[Task], None]] = None
+        self.on_queued: Callable[[Task], None] | None = None
         self.on_held: Callable[[], None] = lambda: None
         # Partitions that have given up their turn because the gate was closed
-        self._withheld: Dict[PartitionState, None] = {}
-        self._partitions: Dict[TP, PartitionState] = {}
-        self._queues: Dict[TP, KeyQueues] = {}
+        self._withheld: dict[PartitionState, None] = {}
+        self._partitions: dict[TP, PartitionState] = {}
+        self._queues: dict[TP, KeyQueues] = {}
         # Partitions that may have changed since their last commit
-        self._dirty: Dict[PartitionState, None] = {}
+        self._dirty: dict[PartitionState, None] = {}
         self.limit_metadata(max_characters)
 
     def limit_metadata(self, max_characters: int) -> None:
@@ -72,7 +68,7 @@ class TrackedPartitions:
 
     # -- partitions
 
-    def begin(self, tp: TP, offset: int, text: str, end: int, source: Optional[TP] = None, delay: int = NONE) -> None:
+    def begin(self, tp: TP, offset: int, text: str, end: int, source: TP | None = None, delay: int = NONE) -> None:
         """Start tracking a partition at `offset`, with the commit metadata `text` and the end offset `end`.
 
         No record starts until the partition's first commit is confirmed. A retry partition has a `delay` and belongs to
@@ -134,7 +130,7 @@ class TrackedPartitions:
         for task in tasks:
             task.partition = self._partitions[task.tp]
 
-    def close(self, tps: Iterable[TP]) -> List[Task]:
+    def close(self, tps: Iterable[TP]) -> list[Task]:
         """Start no more records of these partitions, which are being revoked. Return their running Tasks."""
         closing = [self._partitions[tp] for tp in tps]
         for partition in closing:
@@ -193,7 +189,7 @@ class TrackedPartitions:
         self._schedule.prune(lambda task: not task.partition.is_over)
 
     @staticmethod
-    def owned(tasks: Iterable[Task]) -> List[Task]:
+    def owned(tasks: Iterable[Task]) -> list[Task]:
         """Return the Tasks whose partitions have not been dropped. The outcomes of the others must be ignored."""
         return [task for task in tasks if not task.partition.is_over]
 
@@ -201,11 +197,11 @@ class TrackedPartitions:
         """Whether the partition is tracked."""
         return tp in self._partitions
 
-    def of(self, sources: Collection[TP]) -> List[TP]:
+    def of(self, sources: Collection[TP]) -> list[TP]:
         """Return the tracked partitions among `sources` and their retry partitions."""
         return [tp for tp, partition in self._partitions.items() if partition.source in sources]
 
-    def sources(self) -> Set[TP]:
+    def sources(self) -> set[TP]:
         """Return the source partitions of all tracked partitions."""
         return set(self._queues)
 
@@ -213,7 +209,7 @@ class TrackedPartitions:
         """Return a retry partition's source partition, or `tp` itself for any other."""
         return self._partitions[tp].source if tp in self._partitions else tp
 
-    def partitions(self) -> List[PartitionState]:
+    def partitions(self) -> list[PartitionState]:
         """Return the tracked partitions, sorted by topic and number."""
         return [self._partitions[tp] for tp in sorted(self._partitions)]
 
@@ -251,7 +247,7 @@ class TrackedPartitions:
             for task in partition.queues.unblock_all() if partition.delay != NONE else ():
                 self._make_ready_again(task)
 
-    def note_retry(self, tp: TP, key: Optional[Hashable], delay: int, offset: int) -> None:
+    def note_retry(self, tp: TP, key: Hashable | None, delay: int, offset: int) -> None:
         """Record that a record of source partition `tp` is at `offset` in the retry topic for `delay`.
 
         Later records of its key follow it there until it has been read back.
@@ -264,13 +260,13 @@ class TrackedPartitions:
         self,
         tp: TP,
         offset: int,
-        key: Optional[Hashable],
+        key: Hashable | None,
         record: Record,
         weight: float = 1,
         now: float = 0.0,
         before: int = 0,
-        error: Optional[str] = None,
-        origin: Optional[int] = None,
+        error: str | None = None,
+        origin: int | None = None,
     ) -> bool:
         """Add a partition's next record, as for ``extend``. Return False if it is finished or already buffered.
 
@@ -378,7 +374,7 @@ class TrackedPartitions:
         has_other_reason = partition in self._turns or partition in self._withheld or partition.is_held
         return bool(partition.ready) and not (has_other_reason or partition.hold)
 
-    def blocked(self) -> List[TP]:
+    def blocked(self) -> list[TP]:
         """Return the partitions in which failing records have filled the commit metadata or their buffer."""
         found = []
         for tp, each in self._partitions.items():
@@ -389,11 +385,11 @@ class TrackedPartitions:
 
     # -- commits
 
-    def offsets(self) -> Dict[TP, int]:
+    def offsets(self) -> dict[TP, int]:
         """Return the offset of each partition's first unfinished record."""
         return {tp: partition.offset for tp, partition in self._partitions.items()}
 
-    def confirmed(self) -> Dict[TP, int]:
+    def confirmed(self) -> dict[TP, int]:
         """Return each partition's last confirmed committed offset."""
         return {tp: partition.confirmed_offset for tp, partition in self._partitions.items()}
 
@@ -407,7 +403,7 @@ class TrackedPartitions:
         """Whether a partition's records wait for its next commit, or its progress must outlast a likely crash."""
         return any(each.is_held or each.follows_early_crash for each in self._dirty)
 
-    def commits(self, excluded: Collection[str] = ()) -> Dict[TP, Commit]:
+    def commits(self, excluded: Collection[str] = ()) -> dict[TP, Commit]:
         """Return a Commit for each partition that has changed since its last commit, except for some topics."""
         found = {}
         for partition in [each for each in self._dirty if each.tp[0] not in excluded]:
@@ -443,7 +439,7 @@ class TrackedPartitions:
             self._dirty[partition] = None
 
 
-def refund_attempts(tasks: List[Task]) -> None:
+def refund_attempts(tasks: list[Task]) -> None:
     """Undo attempts that were counted in advance."""
     for task in tasks:
         task.attempts -= task.is_counted

@@ -3,34 +3,30 @@
 import collections
 import contextlib
 import itertools
+from collections.abc import Iterator, Sized
 
 from tornado.ioloop import IOLoop
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Iterator, Set, Sized  # noqa: F401
-
-    from kiel.futures import Bell  # noqa: F401
+lazy from kiel.futures import Bell
 
 # produce() calls can refill the line within an iteration, so the first round may be the only one per response.
 FIRST_ROUND = 64
 
 
-class BacklogWaiters(object):
+class BacklogWaiters:
     """Wakes the calls behind an empty line in order: FIRST_ROUND, then twice as many in each event-loop iteration.
 
     It stops once a record waits in the line again. So the number that wake in vain does not depend on the queue's
     length, and a busy event loop still serves a long queue in a few iterations.
     """
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         # Lines are not hashable, so these hold their ids. Each queue is an ordered set.
-        self._queues = {}  # type: Dict[int, Dict[Bell, None]]
-        self._waking = set()  # type: Set[int]
+        self._queues: dict[int, dict[Bell, None]] = {}
+        self._waking: set[int] = set()
 
     @contextlib.contextmanager
-    def queued(self, line, bell):
-        # type: (Sized, Bell) -> Iterator[None]
+    def queued(self, line: Sized, bell: Bell) -> Iterator[None]:
         """Keep a call's position behind `line`. Its `bell` rings when it may be able to continue."""
         queue = self._queues.setdefault(id(line), collections.OrderedDict())
         queue[bell] = None
@@ -41,18 +37,15 @@ class BacklogWaiters(object):
             if not queue:
                 del self._queues[id(line)]
 
-    def is_turn_of(self, line, bell):
-        # type: (Sized, Bell) -> bool
+    def is_turn_of(self, line: Sized, bell: Bell) -> bool:
         """Whether the line is empty, and no earlier call is still queued behind it."""
         return not line and next(iter(self._queues[id(line)])) is bell
 
-    def wake_if_empty(self, line):
-        # type: (Sized) -> None
+    def wake_if_empty(self, line: Sized) -> None:
         if id(line) not in self._waking:
             self._wake(line, FIRST_ROUND)
 
-    def _wake(self, line, count):
-        # type: (Sized, int) -> None
+    def _wake(self, line: Sized, count: int) -> None:
         queue = self._queues.get(id(line))
         if line or queue is None:
             self._waking.discard(id(line))
@@ -62,8 +55,7 @@ class BacklogWaiters(object):
             bell.ring()
         IOLoop.current().add_callback(self._wake, line, min(2 * count, len(queue)))
 
-    def wake_all(self, *lines):
-        # type: (*Sized) -> None
+    def wake_all(self, *lines: Sized) -> None:
         """Wake the calls behind these lines together, which keeps their order if they move to another line."""
         for line in lines:
             for bell in self._queues.get(id(line), ()):

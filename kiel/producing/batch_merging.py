@@ -11,11 +11,7 @@ wait for a broker that has failed, so a batch is absorbed only if the broker has
 import itertools
 
 from kiel.producing import invalid_records
-
-if False:  # Python 2.7 has no typing module.
-    from typing import List  # noqa: F401
-
-    from kiel.producing.batch import Batch, Queue  # noqa: F401
+lazy from kiel.producing.batch import Batch, Queue
 
 # A batch accepts records for this part of the delivery timeout, which limits how late its first one fails.
 MAX_OPEN_FRACTION = 0.1
@@ -27,8 +23,7 @@ _DELTA_BYTES = 14
 _SAFE_BYTES = 16384
 
 
-def limit_growth(batches, accepted_bytes, response_at):
-    # type: (List[Batch], int, float) -> List[Batch]
+def limit_growth(batches: list[Batch], accepted_bytes: int, response_at: float) -> list[Batch]:
     """Return the first of the `mergeable` batches, as many as should be sent together.
 
     A batch above the topic's unknown max.message.bytes stops a partition for several round trips. It therefore exceeds
@@ -42,8 +37,14 @@ def limit_growth(batches, accepted_bytes, response_at):
     return batches
 
 
-def mergeable(queue, max_records, max_bytes, acknowledged_at, separates_headers, separates_timestamps):
-    # type: (Queue, int, int, float, bool, bool) -> List[Batch]
+def mergeable(
+    queue: Queue,
+    max_records: int,
+    max_bytes: int,
+    acknowledged_at: float,
+    separates_headers: bool,
+    separates_timestamps: bool,
+) -> list[Batch]:
     """Return the queue's first waiting batch, and those that it can absorb.
 
     `acknowledged_at` is when the partition's leader last acknowledged a batch of any partition.
@@ -74,13 +75,11 @@ def mergeable(queue, max_records, max_bytes, acknowledged_at, separates_headers,
     return found
 
 
-def merged_bytes(batch):
-    # type: (Batch) -> int
+def merged_bytes(batch: Batch) -> int:
     """Return an upper bound of the batch's uncompressed size, once it has encoded the batches that it absorbed."""
     return batch.builder.size + sum(_absorbed_bytes(later) for _, later in batch.absorbed)
 
 
-def _absorbed_bytes(batch):
-    # type: (Batch) -> int
+def _absorbed_bytes(batch: Batch) -> int:
     builder = batch.builder
     return builder.size + (builder.count * _DELTA_BYTES if builder.magic == 2 else 0)

@@ -8,42 +8,37 @@ acknowledgement may be waiting in the socket, the block counts as that tenth. If
 that blocks in every iteration would never see a record fail during an outage.
 """
 
+from collections.abc import Callable
+
 from kiel.producing.batch_merging import MAX_OPEN_FRACTION
 from kiel.producing.batch_scheduler import NEVER
+lazy from kiel.producing.flush_counter import FlushCounter
+lazy from kiel.producing.producer_interface import Producer
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable  # noqa: F401
-
-    from kiel.producing.flush_counter import FlushCounter  # noqa: F401
-    from kiel.producing.producer_interface import Producer  # noqa: F401
-
-    # Returns the deadline that replaces its argument. It never reverses the order of two deadlines.
-    Postponed = Callable[[float], float]
+# Returns the deadline that replaces its argument. It never reverses the order of two deadlines.
+type Postponed = Callable[[float], float]
 
 
-class BlockedLoopDetector(object):
+class BlockedLoopDetector:
     """Call ``check`` before expiring records. The next call is due at ``check_at``.
 
     :param unsent: counts the unfinished records
     :param postpone: applies a function to the deadline of each of them, and returns the time afterwards
     """
 
-    def __init__(self, client, unsent, postpone):
-        # type: (Producer, FlushCounter, Callable[[Postponed], float]) -> None
+    def __init__(self, client: Producer, unsent: FlushCounter, postpone: Callable[[Postponed], float]) -> None:
         self._client = client
         self._unsent = unsent
         self._postpone = postpone
         self._checked_at = -NEVER
         self.check_at = NEVER
 
-    def expect_check(self, now):
-        # type: (float) -> None
+    def expect_check(self, now: float) -> None:
         """Note that a check follows as soon as the event loop runs."""
         if now < self.check_at:
             self.check_at = now
 
-    def check(self, now):
-        # type: (float) -> None
+    def check(self, now: float) -> None:
         """Postpone the deadlines if the event loop has been blocked since the last check."""
         timeout = self._client.delivery_timeout_ms / 1000.0
         interval = MAX_OPEN_FRACTION * timeout
@@ -54,10 +49,8 @@ class BlockedLoopDetector(object):
         self.check_at = now + interval if self._unsent.total else NEVER
 
 
-def _after_block(start, end, timeout):
-    # type: (float, float, float) -> Postponed
-    def postponed(deadline):
-        # type: (float) -> float
+def _after_block(start: float, end: float, timeout: float) -> Postponed:
+    def postponed(deadline: float) -> float:
         is_accepted_during_block = deadline > start + timeout
         if is_accepted_during_block:
             return max(deadline, end + timeout)

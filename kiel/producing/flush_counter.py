@@ -1,34 +1,31 @@
 """Counts the work that flush() waits for, and wakes each call once its own part has finished."""
 
+from collections.abc import Generator
+from typing import Any
+
 from kiel import clock, futures
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Generator, Optional  # noqa: F401
 
-
-class FlushCounter(object):
+class FlushCounter:
     """Counts unfinished items by generation. Each flush ends a generation, and waits for it and all earlier ones.
 
     ``generation`` is the current one, and ``unflushed`` is its count. Add a new item to that.
     """
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         self.generation = 0
         self.unflushed = 0
-        self._flushed = {}  # type: Dict[int, int]
+        self._flushed: dict[int, int] = {}
         self._flushed_total = 0
         # All generations before this one have finished.
         self._oldest = 0
-        self._bells = {}  # type: Dict[int, futures.Bell]
+        self._bells: dict[int, futures.Bell] = {}
 
     @property
-    def total(self):
-        # type: () -> int
+    def total(self) -> int:
         return self.unflushed + self._flushed_total
 
-    def reduce(self, generation, count):
-        # type: (int, int) -> None
+    def reduce(self, generation: int, count: int) -> None:
         """Count finished items, or add items if `count` is negative."""
         if generation == self.generation:
             self.unflushed -= count
@@ -41,21 +38,18 @@ class FlushCounter(object):
         else:
             self._wake_finished()
 
-    def move(self, generation, earlier, count):
-        # type: (int, int, int) -> None
+    def move(self, generation: int, earlier: int, count: int) -> None:
         """Count items in an `earlier` generation instead of their own."""
         self.reduce(earlier, -count)
         self.reduce(generation, count)
 
-    def reset(self, total):
-        # type: (int) -> None
+    def reset(self, total: int) -> None:
         """Replace all counts without waking anyone, because the event loop has ended."""
         self._flushed = {}
         self._flushed_total = 0
         self.unflushed = total
 
-    def end_generation(self):
-        # type: () -> int
+    def end_generation(self) -> int:
         """Start a new generation, and return the one that has ended."""
         last = self.generation
         count = self.unflushed
@@ -64,8 +58,7 @@ class FlushCounter(object):
         self.reduce(last, -count)
         return last
 
-    def wait(self, last, deadline):
-        # type: (int, Optional[float]) -> Generator[Any, Any, None]
+    def wait(self, last: int, deadline: float | None) -> Generator[Any, Any]:
         """Return whether the generations up to `last` finish before `deadline`. Run it with ``futures.delegating``.
 
         Only the call that ended a generation may wait for it.
@@ -79,8 +72,7 @@ class FlushCounter(object):
             del self._bells[last]
         return True
 
-    def _wake_finished(self):
-        # type: () -> None
+    def _wake_finished(self) -> None:
         while self._oldest < self.generation and self._oldest not in self._flushed:
             if self._oldest in self._bells:
                 self._bells[self._oldest].ring()

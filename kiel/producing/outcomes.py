@@ -1,5 +1,6 @@
 """Delivery reports: resolves the Futures of finished records, and logs failures."""
 import collections
+from asyncio import InvalidStateError
 
 from tornado.concurrent import future_set_exc_info
 from tornado.ioloop import IOLoop
@@ -16,10 +17,6 @@ log = escaping.logger(__name__)
 _FUTURES_PER_STEP = 500
 
 _MORE_FAILED = "%s: %d more records failed: %s"
-
-# Futures cannot be cancelled on Python 2.7.
-_ALREADY_DONE = ()
-from asyncio import InvalidStateError as _ALREADY_DONE
 
 
 class Tally(object):
@@ -155,7 +152,7 @@ class Outcomes(object):
                 result = tuple.__new__(self._metadata, (outcome.topic, outcome.partition, offset, timestamp))
                 try:
                     waiter.set_result(result)
-                except _ALREADY_DONE:  # The application has cancelled it.
+                except InvalidStateError:  # The application has cancelled it.
                     pass
             if offset >= 0:
                 offset += 1

@@ -6,11 +6,7 @@ leader has acknowledged one under the current producer id and epoch, and again a
 """
 
 from kiel.producing.batch_merging import MAX_OPEN_FRACTION
-
-if False:  # Python 2.7 has no typing module.
-    from typing import List  # noqa: F401
-
-    from kiel.producing.batch import Batch, Queue  # noqa: F401
+lazy from kiel.producing.batch import Batch, Queue
 
 # Brokers recognize duplicates of a producer's last five batches in each partition.
 MAX_IN_FLIGHT = 5
@@ -41,8 +37,7 @@ _PACING = 0.75
 _SMOOTHING = 0.125
 
 
-def is_safe(queue):
-    # type: (Queue) -> bool
+def is_safe(queue: Queue) -> bool:
     """Whether the first waiting batch can follow those in flight without risking order or deduplication."""
     last = queue.in_flight[-1]
     return (
@@ -64,7 +59,7 @@ def is_safe(queue):
     )
 
 
-class PipelineWindow(object):
+class PipelineWindow:
     """Estimates how many in-flight requests one connection needs to hide its network latency.
 
     A broker handles a connection's requests one at a time. Further requests would only queue there, so a partial batch
@@ -78,8 +73,7 @@ class PipelineWindow(object):
     :param max_in_flight: the maximum number of in-flight requests per broker
     """
 
-    def __init__(self, round_trip, max_in_flight=MAX_IN_FLIGHT):
-        # type: (float, int) -> None
+    def __init__(self, round_trip: float, max_in_flight: int = MAX_IN_FLIGHT) -> None:
         self._network = round_trip
         self._smoothed = round_trip
         self.size = 1
@@ -90,8 +84,7 @@ class PipelineWindow(object):
         self._responded_at = 0.0
         self._max_batches = min(max_in_flight, MAX_IN_FLIGHT)
 
-    def update(self, round_trip):
-        # type: (float) -> None
+    def update(self, round_trip: float) -> None:
         """Record the seconds that a produce request took."""
         self.is_slow = round_trip > 2 * self._network + _SLOW_SECONDS
         if self._network < _MIN_SERVICE_SECONDS:
@@ -100,8 +93,7 @@ class PipelineWindow(object):
         self._smoothed += (round_trip - self._smoothed) * _SMOOTHING
         self.size = 1 + int(self._network / max(self._smoothed - self._network, _MIN_SERVICE_SECONDS))
 
-    def detect_queueing(self, sent_at, now, delivery_timeout):
-        # type: (float, float, float) -> None
+    def detect_queueing(self, sent_at: float, now: float, delivery_timeout: float) -> None:
         """Compare a request with its predecessor, after `update`. A request that was sent alone shows nothing."""
         round_trip = now - sent_at
         if self.is_queueing and round_trip > 2 * self._network + MAX_OPEN_FRACTION * delivery_timeout:
@@ -119,14 +111,12 @@ class PipelineWindow(object):
         self._service = now - max(sent_at, self._responded_at)
         self._responded_at = now
 
-    def expected_round_trip(self, requests):
-        # type: (int) -> float
+    def expected_round_trip(self, requests: int) -> float:
         """Return the seconds that a request will take, if it follows that many in-flight `requests`."""
         # The last round trip may include the wait in a queue that has since drained.
         return min(self.round_trip, self._network + (requests + 1) * self._service)
 
-    def next_send_at(self, in_flight):
-        # type: (List[Batch]) -> float
+    def next_send_at(self, in_flight: list[Batch]) -> float:
         """Return when a partial batch may follow its partition's `in_flight` batches.
 
         This spreads them over the round trip. A burst would fill the window, and later records would wait for a

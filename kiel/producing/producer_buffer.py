@@ -18,19 +18,16 @@ missing topic would make every leader election refuse records.
 """
 
 import itertools
+from collections.abc import Iterable
 
 from kiel.exc import MOST_NAMED, partition_name, text_of
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Iterable, List, Optional  # noqa: F401
-
-    from kiel.producing.batching import Accumulator  # noqa: F401
-    from kiel.producing.intake import TopicState  # noqa: F401
-    from kiel.producing.producer_interface import Producer  # noqa: F401
-    from kiel.producing.space_line import SpaceLine  # noqa: F401
+lazy from kiel.producing.batching import Accumulator
+lazy from kiel.producing.intake import TopicState
+lazy from kiel.producing.producer_interface import Producer
+lazy from kiel.producing.space_line import SpaceLine
 
 
-class ProducerBuffer(object):
+class ProducerBuffer:
     """The buffer usage of topics.
 
     :param client: the producer
@@ -40,8 +37,7 @@ class ProducerBuffer(object):
     ``waiting_bytes`` is the size of all records that are not in the accumulator yet.
     """
 
-    def __init__(self, client, accumulator, offline_line):
-        # type: (Producer, Accumulator, SpaceLine) -> None
+    def __init__(self, client: Producer, accumulator: Accumulator, offline_line: SpaceLine) -> None:
         self._client = client
         self._accumulator = accumulator
         self._offline_line = offline_line
@@ -50,10 +46,9 @@ class ProducerBuffer(object):
         self._line_bytes = 0
         self._blocked_bytes = 0
         # {topic: why its records cannot be sent}. An entry may outlive the records.
-        self._causes = {}  # type: Dict[TopicState, str]
+        self._causes: dict[TopicState, str] = {}
 
-    def count_in_line(self, topic, cost):
-        # type: (TopicState, int) -> None
+    def count_in_line(self, topic: TopicState, cost: int) -> None:
         """Count bytes that enter the topic's line, or leave it if `cost` is negative."""
         topic.line_bytes += cost
         self.waiting_bytes += cost
@@ -61,32 +56,27 @@ class ProducerBuffer(object):
         if topic in self._causes:
             self._blocked_bytes += cost
 
-    def block(self, topic, cause):
-        # type: (TopicState, Exception) -> None
+    def block(self, topic: TopicState, cause: Exception) -> None:
         """Count the topic's line as blocked, because of the error `cause`."""
         if topic not in self._causes:
             self._blocked_bytes += topic.line_bytes
         self._causes[topic] = text_of(cause)
 
-    def unblock(self, topic):
-        # type: (TopicState) -> None
+    def unblock(self, topic: TopicState) -> None:
         if self._causes.pop(topic, None) is not None:
             self._blocked_bytes -= topic.line_bytes
 
-    def is_blocked(self, topic):
-        # type: (TopicState) -> bool
+    def is_blocked(self, topic: TopicState) -> bool:
         return topic in self._causes and bool(topic.line or self._accumulator.stranded.get(topic.name))
 
     @property
-    def free_bytes(self):
-        # type: () -> int
+    def free_bytes(self) -> int:
         """The number of bytes that the accumulator can still accept for healthy topics."""
         limit = self._client.buffer_bytes
         accumulator = self._accumulator
         return limit - accumulator.used_bytes + min(accumulator.stranded_bytes + accumulator.offline_bytes, limit)
 
-    def free_bytes_for(self, name):
-        # type: (str) -> int
+    def free_bytes_for(self, name: str) -> int:
         """Return the number of bytes that the accumulator can still accept for a topic."""
         if name not in self._accumulator.offline:
             return self.free_bytes
@@ -94,37 +84,30 @@ class ProducerBuffer(object):
         return min(limit - self._accumulator.offline_bytes, 2 * limit - self._accumulator.used_bytes)
 
     @property
-    def is_full(self):
-        # type: () -> bool
+    def is_full(self) -> bool:
         """Whether the records of healthy topics, in the accumulator or queued for it, leave no space."""
         return self.waiting_bytes - self._line_bytes - self._offline_line.cost >= self.free_bytes
 
-    def is_full_for_all(self, topics):
-        # type: (Iterable[TopicState]) -> bool
+    def is_full_for_all(self, topics: Iterable[TopicState]) -> bool:
         """Whether the buffer is full, or the offline topics have no space and no other of `topics` has a leader."""
         return self.is_full or (self._is_offline_share_full() and self._healthy_topic(topics) is None)
 
-    def topics_to_recheck(self, topics):
-        # type: (Iterable[TopicState]) -> List[str]
+    def topics_to_recheck(self, topics: Iterable[TopicState]) -> list[str]:
         """Return the topic that keeps `is_full_for_all` false, if any. An idle topic's leaders may be outdated."""
         name = self._healthy_topic(topics) if self._is_offline_share_full() else None
         return [] if name is None else [name]
 
-    def _healthy_topic(self, topics):
-        # type: (Iterable[TopicState]) -> Optional[str]
+    def _healthy_topic(self, topics: Iterable[TopicState]) -> str | None:
         with_leader = (topic.name for topic in topics if topic.partitions is not None and topic.led)
         return next((name for name in with_leader if name not in self._accumulator.offline), None)
 
-    def _is_offline_share_full(self):
-        # type: () -> bool
+    def _is_offline_share_full(self) -> bool:
         return any(self._is_offline_and_full(name) for name in self._accumulator.offline)
 
-    def _is_offline_and_full(self, name):
-        # type: (str) -> bool
+    def _is_offline_and_full(self, name: str) -> bool:
         return name in self._accumulator.offline and self._offline_line.cost >= self.free_bytes_for(name)
 
-    def refusal(self, topic):
-        # type: (Optional[TopicState]) -> Optional[str]
+    def refusal(self, topic: TopicState | None) -> str | None:
         """Explain why no further record may wait for `topic`, or return None. An unused topic is None."""
         limit = self._client.buffer_bytes
         if topic is not None and self._is_offline_and_full(topic.name):
@@ -140,15 +123,13 @@ class ProducerBuffer(object):
                 return self._describe_blocked()
         return None
 
-    def _describe_blocked(self):
-        # type: () -> str
+    def _describe_blocked(self) -> str:
         blocked = (topic.name for topic in self._causes if self.is_blocked(topic))
         names = list_topics(list(itertools.islice(blocked, MOST_NAMED + 1)))
         return "records are waiting for missing topics or schema ids: %s" % names
 
 
-def list_topics(names):
-    # type: (List[str]) -> str
+def list_topics(names: list[str]) -> str:
     """Return the first few topic names for a message."""
     listed = ", ".join(sorted(partition_name(name) for name in names[:MOST_NAMED]))
     return listed + " and others" if len(names) > MOST_NAMED else listed

@@ -1,7 +1,7 @@
 """What the components of a producer use of it. Only type checkers read this module."""
 
 from asyncio import Future
-from typing import Optional, Protocol, Union
+from typing import Protocol, Union
 
 from kiel.cluster.client_interface import Client
 from kiel.producing.outcomes import Tally
@@ -27,4 +27,4 @@ class Committed(Protocol):
     @property
     def leader_epoch(self) -> int: ...
     @property
-    def metadata(self) -> Optional[str]: ...
+    def metadata(self) -> str | None: ...

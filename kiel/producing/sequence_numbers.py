@@ -6,12 +6,8 @@ continues under a higher epoch (KIP-360), and the broker then rejects delayed re
 """
 
 from kiel.producing.batch import NO_SEQUENCE
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Optional, Set, Tuple  # noqa: F401
-
-    from kiel.producing.batch import Batch, Identity, Queue  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.producing.batch import Batch, Identity, Queue
+lazy from kiel.type_aliases import TP
 
 _MASK = 0x7FFFFFFF
 _MAX_EPOCH = 0x7FFF
@@ -21,7 +17,7 @@ _UNKNOWN_PRODUCER = "UNKNOWN_PRODUCER_ID"
 _OUT_OF_ORDER = "OUT_OF_ORDER_SEQUENCE_NUMBER"
 
 
-class SequenceNumbers(object):
+class SequenceNumbers:
     """Assigns sequence numbers. A partition starts under ``identity``, which is None until the producer has an id.
 
     Brokers track an idempotent producer's epoch per partition, so each partition bumps its own without a request.
@@ -34,22 +30,19 @@ class SequenceNumbers(object):
 
     can_bump_epoch = True
 
-    def __init__(self, is_on=True, is_needed=False):
-        # type: (bool, bool) -> None
+    def __init__(self, is_on: bool = True, is_needed: bool = False) -> None:
         self.is_on = is_on
         self.is_needed = is_needed
         self.lacks_identity = False
-        self.identity = None  # type: Optional[Identity]
+        self.identity: Identity | None = None
         # {(topic, partition): (identity, next number)} of queues that were dropped
-        self._dropped = {}  # type: Dict[TP, Tuple[Identity, int]]
+        self._dropped: dict[TP, tuple[Identity, int]] = {}
 
-    def begin_round(self):
-        # type: () -> None
+    def begin_round(self) -> None:
         """Reset ``lacks_identity`` before the accumulator scans for ready batches."""
         self.lacks_identity = False
 
-    def number(self, queue, batch):
-        # type: (Queue, Batch) -> bool
+    def number(self, queue: Queue, batch: Batch) -> bool:
         """Assign a sequence number unless the batch has one. Return False if it must wait."""
         if not self.is_on or batch.sequence != NO_SEQUENCE or not queue.supports_sequences:
             return True
@@ -67,24 +60,20 @@ class SequenceNumbers(object):
         queue.sequence = (queue.sequence + len(batch.waiters)) & _MASK
         return True
 
-    def _is_current(self, queue):
-        # type: (Queue) -> bool
+    def _is_current(self, queue: Queue) -> bool:
         """Whether the queue's producer id is valid for its next batch."""
         return queue.identity is not None
 
-    def continues(self, queue):
-        # type: (Queue) -> bool
+    def continues(self, queue: Queue) -> bool:
         """Whether the queue's next batch will continue its current sequence."""
         return self.is_on and queue.supports_sequences and self._is_current(queue)
 
-    def release(self, queue, batch):
-        # type: (Queue, Batch) -> None
+    def release(self, queue: Queue, batch: Batch) -> None:
         """Reuse a rejected batch's sequence numbers, or else end the sequence."""
         if not self._rewind(queue, batch, batch.sequence):
             self.renew(queue, batch)
 
-    def _rewind(self, queue, batch, sequence):
-        # type: (Queue, Batch, int) -> bool
+    def _rewind(self, queue: Queue, batch: Batch, sequence: int) -> bool:
         """Renumber a batch and its successors from `sequence`. Return False if any may have been appended."""
         batches = [batch] + queue.successors(batch)
         if batch.identity != queue.identity or any(each.in_doubt for each in batches):
@@ -94,8 +83,7 @@ class SequenceNumbers(object):
             each.clear_sequence()
         return True
 
-    def abandon(self, queue, batch, is_rejected):
-        # type: (Queue, Batch, bool) -> None
+    def abandon(self, queue: Queue, batch: Batch, is_rejected: bool) -> None:
         """Handle a permanent failure. `is_rejected` means that it was a result other than a sequence error."""
         if batch.sequence == NO_SEQUENCE:
             return
@@ -103,14 +91,12 @@ class SequenceNumbers(object):
         if not is_rejected or queue.unresolved or not self._rewind(queue, batch, batch.sequence):
             self.renew(queue, batch)
 
-    def may_be_duplicate(self, queue, batch, name):
-        # type: (Queue, Batch, str) -> bool
+    def may_be_duplicate(self, queue: Queue, batch: Batch, name: str) -> bool:
         """Whether the sequence error `name` can mean that the broker has this batch and a later one."""
         is_in_sequence = name == _OUT_OF_ORDER and batch.identity == queue.identity
         return is_in_sequence and any(each.in_doubt for each in queue.successors(batch))
 
-    def restart(self, queue, batch, name, now):
-        # type: (Queue, Batch, str, float) -> bool
+    def restart(self, queue: Queue, batch: Batch, name: str, now: float) -> bool:
         """Handle the sequence error `name`. Return whether the batch can be retried with a new sequence number."""
         # A new epoch fixes only a gap in the sequence. Any other error means that the broker refuses the producer id.
         is_gap = name in (_UNKNOWN_PRODUCER, _OUT_OF_ORDER) and batch.sequence > 0
@@ -120,8 +106,7 @@ class SequenceNumbers(object):
         batch.clear_sequence()
         return True
 
-    def renew(self, queue, batch):
-        # type: (Queue, Batch) -> None
+    def renew(self, queue: Queue, batch: Batch) -> None:
         """End the sequence that `batch` belongs to. Successors that may have been appended keep their numbers."""
         for each in queue.successors(batch):
             if not each.is_pinned:
@@ -129,8 +114,7 @@ class SequenceNumbers(object):
         if batch.identity == queue.identity:
             self._bump_epoch(queue)
 
-    def _bump_epoch(self, queue):
-        # type: (Queue) -> None
+    def _bump_epoch(self, queue: Queue) -> None:
         """Restart the partition's new batches at sequence 0, under a higher epoch."""
         assert queue.identity is not None
         if queue.identity.epoch < _MAX_EPOCH:
@@ -139,22 +123,19 @@ class SequenceNumbers(object):
         else:
             self._discard_id(queue)
 
-    def _discard_id(self, queue):
-        # type: (Queue) -> None
+    def _discard_id(self, queue: Queue) -> None:
         """Restart the partition's new batches at sequence 0, under a producer id that it has not used."""
         if queue.identity and self.identity and queue.identity.producer_id == self.identity.producer_id:
             self.identity = None
         queue.identity = None
 
-    def forget(self, queue):
-        # type: (Queue) -> None
+    def forget(self, queue: Queue) -> None:
         """Handle the removal of an idle queue. Keep an unused epoch, which has yet to fence delayed requests."""
         if queue.identity is not None and queue.identity.epoch > 0 and queue.sequence == 0:
             self._dropped[queue.topic, queue.partition] = queue.identity, 0
         self._discard_id(queue)
 
-    def invalidate(self, topics):
-        # type: (Optional[Set[str]]) -> None
+    def invalidate(self, topics: set[str] | None) -> None:
         """Start no more partitions under the producer id, because the cluster may have been replaced.
 
         `topics` were recreated and have sequence numbers. It is None if the cluster id has changed.
@@ -174,63 +155,54 @@ class TransactionalSequenceNumbers(SequenceNumbers):
 
     can_bump_epoch = False
 
-    def __init__(self):
-        # type: () -> None
-        super(TransactionalSequenceNumbers, self).__init__(is_needed=True)
-        self.partitions = None  # type: Optional[Set[TP]]
-        self.unknown = set()  # type: Set[TP]
-        self.is_held = False  # type: bool
-        self.recreated = set()  # type: Set[str]
+    def __init__(self) -> None:
+        super().__init__(is_needed=True)
+        self.partitions: set[TP] | None = None
+        self.unknown: set[TP] = set()
+        self.is_held: bool = False
+        self.recreated: set[str] = set()
 
-    def begin(self, adds_partitions, is_held):
-        # type: (bool, bool) -> None
+    def begin(self, adds_partitions: bool, is_held: bool) -> None:
         """Start a transaction. `adds_partitions` is whether the producer must send AddPartitionsToTxn."""
         self.partitions = set() if adds_partitions else None
         self.unknown = set()
         self.is_held = is_held
 
-    def resume(self):
-        # type: () -> None
+    def resume(self) -> None:
         """Release held batches once the previous transaction has completed."""
         self.unknown = set()
         self.is_held = False
 
-    def number(self, queue, batch):
-        # type: (Queue, Batch) -> bool
+    def number(self, queue: Queue, batch: Batch) -> bool:
         tp = queue.topic, queue.partition
         if self.is_held or self.partitions is not None and tp not in self.partitions:
             self.unknown.add(tp)
             return False
         if queue.topic in self.recreated:
             self.identity = None
-        return super(TransactionalSequenceNumbers, self).number(queue, batch)
+        return super().number(queue, batch)
 
-    def _is_current(self, queue):
-        # type: (Queue) -> bool
+    def _is_current(self, queue: Queue) -> bool:
         return self.identity is not None and queue.identity == self.identity
 
-    def forget(self, queue):
-        # type: (Queue) -> None
+    def forget(self, queue: Queue) -> None:
         if queue.identity is not None and queue.identity == self.identity:
             self._dropped[queue.topic, queue.partition] = queue.identity, queue.sequence
 
-    def invalidate(self, topics):
-        # type: (Optional[Set[str]]) -> None
+    def invalidate(self, topics: set[str] | None) -> None:
         # A transaction on other topics can finish: a coordinator commits nothing under an id that it did not issue.
         if topics is None:
-            super(TransactionalSequenceNumbers, self).invalidate(None)
+            super().invalidate(None)
         else:
             self.recreated |= topics
 
-    def _bump_epoch(self, queue):
-        # type: (Queue) -> None
+    def _bump_epoch(self, queue: Queue) -> None:
         # Only the coordinator can, after the transaction has been aborted.
         if queue.identity == self.identity:
             self.identity = None
         queue.identity = None
 
-    def restart(self, queue, batch, name, now):
-        # type: (Queue, Batch, str, float) -> bool
+    def restart(self, queue: Queue, batch: Batch, name: str, now: float) -> bool:
         # Before Kafka 2.5, brokers lose a producer's state when its records are deleted. Restarting at 0 reuses
         # sequence numbers: if a delayed request took them first, the broker would acknowledge this batch as its
         # duplicate.

@@ -9,10 +9,8 @@ same, so the functions here change only what is sent and for how long. The batch
 """
 
 from kiel.exc import BrokerConnectionError, RecordTooLargeError, RequestTimeoutError
-
-if False:  # Python 2.7 has no typing module.
-    from kiel.exc import KielError  # noqa: F401
-    from kiel.producing.batch import Batch  # noqa: F401
+lazy from kiel.exc import KielError
+lazy from kiel.producing.batch import Batch
 
 # The limit may have been raised, so the target size doubles after this long without a rejection.
 RETRY_SECONDS = 60.0
@@ -27,7 +25,7 @@ SUSPECT_DISCONNECTS = 5
 ALWAYS_ACCEPTED_BYTES = 4096
 
 
-class MaxMessageBytesEstimator(object):
+class MaxMessageBytesEstimator:
     """One topic's estimated limit, created when a batch is rejected.
 
     :param configured: the configured maximum batch size before compression
@@ -37,29 +35,25 @@ class MaxMessageBytesEstimator(object):
 
     __slots__ = ("_configured", "_target", "_accepted", "_refused", "_ratio", "_retry_at")
 
-    def __init__(self, configured):
-        # type: (int) -> None
+    def __init__(self, configured: int) -> None:
         self._configured = configured
         self._target = configured
         # The largest accepted and the smallest rejected size. Like _target, both are after compression.
-        self._accepted = 0  # type: int
-        self._refused = float("inf")  # type: float
+        self._accepted: int = 0
+        self._refused: float = float("inf")
         self._ratio = 0.0
         self._retry_at = 0.0
 
     @property
-    def most_bytes(self):
-        # type: () -> int
+    def most_bytes(self) -> int:
         return max(1, min(self._configured, int(self._target / (self._ratio or 1))))
 
     @property
-    def is_over(self):
-        # type: () -> bool
+    def is_over(self) -> bool:
         """Whether batches are back at the configured size."""
         return self._refused == float("inf") and self.most_bytes == self._configured
 
-    def refuse(self, raw, sent, now):
-        # type: (int, int, float) -> None
+    def refuse(self, raw: int, sent: int, now: float) -> None:
         """Record that a batch of `raw` bytes, `sent` after compression, was too large."""
         self._note_ratio(raw, sent)
         if sent <= self._accepted:
@@ -69,8 +63,7 @@ class MaxMessageBytesEstimator(object):
         self._target = max(self._accepted, int(self._refused) // 2, 1)
         self._retry_at = now + RETRY_SECONDS
 
-    def accept(self, raw, sent, now):
-        # type: (int, int, float) -> None
+    def accept(self, raw: int, sent: int, now: float) -> None:
         """Record that a batch was accepted."""
         self._note_ratio(raw, sent)
         self._accepted = max(sent, self._accepted)
@@ -82,30 +75,26 @@ class MaxMessageBytesEstimator(object):
             self._refused = float("inf")
             self._retry_at = now + RETRY_SECONDS
 
-    def parts(self, sent):
-        # type: (int) -> int
+    def parts(self, sent: int) -> int:
         """Return how many batches a batch of `sent` compressed bytes must be split into."""
         if sent < self._refused and sent <= self._target * _TOLERANCE:
             return 1
         return max(2, -(-sent // self._target))
 
-    def _note_ratio(self, raw, sent):
-        # type: (int, int) -> None
+    def _note_ratio(self, raw: int, sent: int) -> None:
         # Rise immediately and fall slowly: a rejected batch costs more than a small one.
         ratio = float(sent) / raw
         self._ratio = max(ratio, self._ratio + (ratio - self._ratio) / 4)
 
 
-def is_disconnect(error):
-    # type: (KielError) -> bool
+def is_disconnect(error: KielError) -> bool:
     """Whether the broker closed an established connection."""
     if not isinstance(error, BrokerConnectionError) or isinstance(error, RequestTimeoutError):
         return False
     return error.stage in ("read", "write") and not error.permanent
 
 
-def is_suspect(batch, accepted_bytes, now, delivery_timeout):
-    # type: (Batch, int, float, float) -> bool
+def is_suspect(batch: Batch, accepted_bytes: int, now: float, delivery_timeout: float) -> bool:
     """Whether a batch whose latest attempt ended in a disconnect may be too large for the broker.
 
     `accepted_bytes` is the size of the largest acknowledged batch. A smaller one is suspected only when time runs out,
@@ -116,8 +105,7 @@ def is_suspect(batch, accepted_bytes, now, delivery_timeout):
     return batch.is_oversized and now > batch.deadline - delivery_timeout / 2.0
 
 
-def explain(batch, error):
-    # type: (Batch, KielError) -> KielError
+def explain(batch: Batch, error: KielError) -> KielError:
     """Return the disconnect `error` with the batch's size and the remedy."""
     text = (
         "a %s of %d bytes for %s may exceed the broker's socket.request.max.bytes; set max_request_bytes below that "

@@ -3,12 +3,10 @@
 import collections
 import heapq
 import itertools
+from collections.abc import Iterator
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Deque, Dict, Iterator, List, Set  # noqa: F401
-
-    from kiel.producing.batch import PendingRecord  # noqa: F401
-    from kiel.producing.blocked_loop import Postponed  # noqa: F401
+lazy from kiel.producing.batch import PendingRecord
+lazy from kiel.producing.blocked_loop import Postponed
 
 _Entry = collections.namedtuple("_Entry", ("deadline", "number", "record"))
 
@@ -23,15 +21,13 @@ class SpaceLine(list):  # type: ignore[type-arg]  # list is generic at run time 
     ``cost`` is the buffer space that all the records need.
     """
 
-    def __init__(self):
-        # type: () -> None
-        super(SpaceLine, self).__init__()
+    def __init__(self) -> None:
+        super().__init__()
         self.cost = 0
-        self._entries = {}  # type: Dict[str, Deque[_Entry]]
-        self._costs = {}  # type: Dict[str, int]
+        self._entries: dict[str, collections.deque[_Entry]] = {}
+        self._costs: dict[str, int] = {}
 
-    def add(self, record):
-        # type: (PendingRecord) -> None
+    def add(self, record: PendingRecord) -> None:
         entries = self._entries.get(record.topic)
         if entries is None:
             self.add_topic(collections.deque([_Entry(record.deadline, next(_numbers), record)]), record.cost)
@@ -41,8 +37,7 @@ class SpaceLine(list):  # type: ignore[type-arg]  # list is generic at run time 
         self._costs[record.topic] += record.cost
         self.cost += record.cost
 
-    def add_topic(self, entries, cost):
-        # type: (Deque[_Entry], int) -> None
+    def add_topic(self, entries: collections.deque[_Entry], cost: int) -> None:
         """Add the entries of a topic that has none in this line."""
         name = entries[0].record.topic
         self._entries[name] = entries
@@ -50,9 +45,8 @@ class SpaceLine(list):  # type: ignore[type-arg]  # list is generic at run time 
         self.cost += cost
         heapq.heappush(self, entries[0])
 
-    def popleft(self):
-        # type: () -> PendingRecord
-        record = heapq.heappop(self).record  # type: PendingRecord
+    def popleft(self) -> PendingRecord:
+        record: PendingRecord = heapq.heappop(self).record
         entries = self._entries[record.topic]
         entries.popleft()
         self.cost -= record.cost
@@ -64,13 +58,11 @@ class SpaceLine(list):  # type: ignore[type-arg]  # list is generic at run time 
             del self._costs[record.topic]
         return record
 
-    def records(self):
-        # type: () -> Iterator[PendingRecord]
+    def records(self) -> Iterator[PendingRecord]:
         """Iterate over all records. Those of one topic are in order."""
         return (entry.record for first in self for entry in self._entries[first.record.topic])
 
-    def postpone(self, postponed):
-        # type: (Postponed) -> None
+    def postpone(self, postponed: Postponed) -> None:
         """Replace each deadline with ``postponed(deadline)``."""
         for record in self.records():
             record.deadline = postponed(record.deadline)
@@ -80,8 +72,7 @@ class SpaceLine(list):  # type: ignore[type-arg]  # list is generic at run time 
         self[:] = [entries[0] for entries in self._entries.values()]
         heapq.heapify(self)
 
-    def move_topics(self, names, other):
-        # type: (Set[str], SpaceLine) -> None
+    def move_topics(self, names: set[str], other: SpaceLine) -> None:
         """Move these topics' records to the `other` line. The time does not depend on the number of records."""
         for name in sorted(names.intersection(self._entries)):
             cost = self._costs.pop(name)
@@ -90,8 +81,7 @@ class SpaceLine(list):  # type: ignore[type-arg]  # list is generic at run time 
         self[:] = [first for first in self if first.record.topic not in names]
         heapq.heapify(self)
 
-    def remove_topics(self, names):
-        # type: (Set[str]) -> List[PendingRecord]
+    def remove_topics(self, names: set[str]) -> list[PendingRecord]:
         """Remove and return these topics' records. Those of one topic are in order."""
         removed = SpaceLine()
         self.move_topics(names, removed)

@@ -1,6 +1,7 @@
 """Builds a transactional producer's coordinator requests and parses their responses, without I/O."""
 
 import collections
+from collections.abc import Iterable, Mapping
 
 from kiel.exc import UnsupportedVersionError, UsageError
 from kiel.groups.protocol import by_topic, committed_by_topic
@@ -19,19 +20,15 @@ from kiel.protocol.txn_offset_commit import (
     TxnOffsetCommitRequestPartition,
     TxnOffsetCommitRequestTopic,
 )
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Iterable, Mapping, Optional, Tuple, Union  # noqa: F401
-
-    from kiel.connection import Connection  # noqa: F401
-    from kiel.exc import BrokerError, KielError  # noqa: F401
-    from kiel.producing.batch import Identity  # noqa: F401
-    from kiel.producing.producer_interface import Committed  # noqa: F401
-    from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnResponse  # noqa: F401
-    from kiel.protocol.describe_transactions import DescribeTransactionsResponse  # noqa: F401
-    from kiel.protocol.schema import Response  # noqa: F401
-    from kiel.protocol.txn_offset_commit import TxnOffsetCommitResponse  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.connection import Connection
+lazy from kiel.exc import BrokerError, KielError
+lazy from kiel.producing.batch import Identity
+lazy from kiel.producing.producer_interface import Committed
+lazy from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnResponse
+lazy from kiel.protocol.describe_transactions import DescribeTransactionsResponse
+lazy from kiel.protocol.schema import Response
+lazy from kiel.protocol.txn_offset_commit import TxnOffsetCommitResponse
+lazy from kiel.type_aliases import TP
 
 # The cluster feature that selects the transaction protocol, and the level from which brokers add partitions and groups
 # themselves and every transaction bumps the epoch (KIP-890)
@@ -65,42 +62,37 @@ class EpochBumpUnsupportedError(UnsupportedVersionError):
     """The broker is too old to bump the producer epoch."""
 
 
-class TransactionRequests(object):
+class TransactionRequests:
     """Builds requests with the producer's latest ``identity``.
 
     ``version`` is the cluster's transaction.version when the producer obtained its epoch, and ``can_bump_epoch``
     whether its coordinator supported KIP-360.
     """
 
-    def __init__(self, transactional_id, timeout_ms):
-        # type: (str, int) -> None
-        self.identity = None  # type: Optional[Identity]
-        self.version = 0  # type: int
+    def __init__(self, transactional_id: str, timeout_ms: int) -> None:
+        self.identity: Identity | None = None
+        self.version: int = 0
         self.can_bump_epoch = False
         self._id = transactional_id
         self._timeout_ms = timeout_ms
         # The only (group, topic, partition) that this producer may commit if Kafka cannot fence group members
-        self._one_partition = None  # type: Optional[Tuple[str, str, int]]
+        self._one_partition: tuple[str, str, int] | None = None
 
     @property
-    def adds_partitions(self):
-        # type: () -> bool
+    def adds_partitions(self) -> bool:
         """Whether the producer must add partitions and groups to the transaction explicitly."""
         return self.version < IMPLICIT_ADD_LEVEL
 
-    def is_outdated(self, connection):
-        # type: (Connection) -> bool
+    def is_outdated(self, connection: Connection) -> bool:
         """Whether the coordinator's connection reports a different transaction.version."""
         return _version_of(connection) != self.version
 
     @property
-    def _id_and_epoch(self):
-        # type: () -> Tuple[int, int]
+    def _id_and_epoch(self) -> tuple[int, int]:
         """The producer's id and epoch."""
         return self.identity or NO_IDENTITY
 
-    def epoch(self, connection):
-        # type: (Connection) -> InitProducerIdRequest
+    def epoch(self, connection: Connection) -> InitProducerIdRequest:
         """Build InitProducerId. Raise EpochBumpUnsupportedError if Kafka is too old to bump the epoch."""
         self.version = _version_of(connection)
         request = InitProducerIdRequest(transactional_id=self._id, transaction_timeout_ms=self._timeout_ms)
@@ -114,8 +106,7 @@ class TransactionRequests(object):
             request.producer_id, request.producer_epoch = self.identity
         return request
 
-    def partitions(self, tps):
-        # type: (Iterable[TP]) -> AddPartitionsToTxnRequest
+    def partitions(self, tps: Iterable[TP]) -> AddPartitionsToTxnRequest:
         """Build AddPartitionsToTxn."""
         producer_id, epoch = self._id_and_epoch
         return AddPartitionsToTxnRequest(
@@ -128,16 +119,16 @@ class TransactionRequests(object):
             ],
         )
 
-    def group(self, group):
-        # type: (str) -> AddOffsetsToTxnRequest
+    def group(self, group: str) -> AddOffsetsToTxnRequest:
         """Build AddOffsetsToTxn."""
         producer_id, epoch = self._id_and_epoch
         return AddOffsetsToTxnRequest(
             transactional_id=self._id, producer_id=producer_id, producer_epoch=epoch, group_id=group
         )
 
-    def offsets(self, connection, group, member, offsets):
-        # type: (Connection, str, GroupMetadata, Mapping[TP, Committed]) -> TxnOffsetCommitRequest
+    def offsets(
+        self, connection: Connection, group: str, member: GroupMetadata, offsets: Mapping[TP, Committed]
+    ) -> TxnOffsetCommitRequest:
         """Build TxnOffsetCommit for {(topic, partition): Committed}; it goes to the group coordinator."""
         producer_id, epoch = self._id_and_epoch
         request = TxnOffsetCommitRequest(
@@ -159,8 +150,7 @@ class TransactionRequests(object):
             self._check_one_partition(group, offsets, can_fence_members)
         return request
 
-    def _check_one_partition(self, group, offsets, can_fence_members):
-        # type: (str, Mapping[TP, Committed], bool) -> None
+    def _check_one_partition(self, group: str, offsets: Mapping[TP, Committed], can_fence_members: bool) -> None:
         """Allow one partition only: without member fencing, only the transactional id fences its previous owner."""
         named = {(group, topic, partition) for topic, partition in offsets}
         if self._one_partition is not None:
@@ -174,8 +164,7 @@ class TransactionRequests(object):
             )
         self._one_partition = named.pop() if named else None
 
-    def end(self, is_committed):
-        # type: (bool) -> EndTxnRequest
+    def end(self, is_committed: bool) -> EndTxnRequest:
         """Build EndTxn."""
         producer_id, epoch = self._id_and_epoch
         request = EndTxnRequest(
@@ -184,31 +173,27 @@ class TransactionRequests(object):
         request.transaction_version = self.version
         return request
 
-    def completion(self):
-        # type: () -> DescribeTransactionsRequest
+    def completion(self) -> DescribeTransactionsRequest:
         """Build DescribeTransactions, to check whether the last transaction has completed."""
         return DescribeTransactionsRequest(transactional_ids=[self._id])
 
 
-def _version_of(connection):
-    # type: (Connection) -> int
-    version = connection.features.get(FEATURE, 0)  # type: int
+def _version_of(connection: Connection) -> int:
+    version: int = connection.features.get(FEATURE, 0)
     return version
 
 
 # -- response parsing
 
 
-def read_error(response):
-    # type: (Response) -> Union[Response, BrokerError]
+def read_error(response: Response) -> Response | BrokerError:
     """Return the response, or its BrokerError."""
     if not response.error_code:
         return response
     return errors.exception(response.error_code, about="transactional id %s" % response.request.transactional_id)
 
 
-def refused_partitions(response):
-    # type: (AddPartitionsToTxnResponse) -> Dict[TP, BrokerError]
+def refused_partitions(response: AddPartitionsToTxnResponse) -> dict[TP, BrokerError]:
     """{(topic, partition): BrokerError} of an AddPartitionsToTxnResponse."""
     return {
         (topic.name, each.partition_index): errors.exception(
@@ -220,8 +205,7 @@ def refused_partitions(response):
     }
 
 
-def read_offsets(response):
-    # type: (TxnOffsetCommitResponse) -> Optional[KielError]
+def read_offsets(response: TxnOffsetCommitResponse) -> KielError | None:
     """Return the most severe error of a TxnOffsetCommitResponse, or None."""
     group = response.request.group_id
     return transaction_state.decisive(
@@ -235,8 +219,7 @@ def read_offsets(response):
     )
 
 
-def read_completion(response):
-    # type: (DescribeTransactionsResponse) -> Optional[KielError]
+def read_completion(response: DescribeTransactionsResponse) -> KielError | None:
     """None, or CONCURRENT_TRANSACTIONS while a transaction is being completed."""
     (found,) = response.transaction_states
     if found.transaction_state not in _COMPLETING:

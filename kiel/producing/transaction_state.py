@@ -5,6 +5,8 @@ usable epoch. An abortable error moves an ``open`` transaction to ``abortable``,
 with an unknown outcome is ``in doubt`` until a broker confirms it. ``fenced`` is final.
 """
 
+from collections.abc import Iterable
+
 from kiel.exc import (
     BrokerError,
     DeadlineError,
@@ -16,9 +18,6 @@ from kiel.exc import (
 )
 from kiel.producing.batching import may_pass
 from kiel.protocol import errors
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Iterable, Optional  # noqa: F401
 
 # {(state, event): next state}
 TRANSITIONS = {
@@ -74,8 +73,7 @@ PARTITION_ERRORS = "TOPIC_AUTHORIZATION_FAILED", "INVALID_TOPIC_EXCEPTION"
 _NOT_ATTEMPTED = "OPERATION_NOT_ATTEMPTED"
 
 
-def verdict(error):
-    # type: (KielError) -> str
+def verdict(error: KielError) -> str:
     """Return the action for a coordinator or connection error."""
     if isinstance(error, BrokerError):
         if error.name in _FENCED:
@@ -86,57 +84,49 @@ def verdict(error):
     return LOOK_UP if may_pass(error) else ABORT
 
 
-def is_transaction_error(error):
-    # type: (KielError) -> bool
+def is_transaction_error(error: KielError) -> bool:
     """Whether a record's error concerns the whole transaction rather than that record."""
     if not isinstance(error, BrokerError):
         return isinstance(error, (TransactionAbortedError, UncertainError))
     return error.name in _TRANSACTION_ERRORS or requires_new_epoch(error)
 
 
-def requires_new_epoch(error):
-    # type: (KielError) -> bool
+def requires_new_epoch(error: KielError) -> bool:
     """Whether the error invalidates the producer id and epoch."""
     return isinstance(error, BrokerError) and errors.lookup(error.code).reaction == errors.NEW_PRODUCER_ID
 
 
-def decisive(failures):
-    # type: (Iterable[Optional[KielError]]) -> Optional[KielError]
+def decisive(failures: Iterable[KielError | None]) -> KielError | None:
     """Return the most severe of a request's per-partition errors, or None."""
     order = {FENCED: 0, ABORT: 1, LOOK_UP: 2, RETRY: 3}
 
-    def rank(error):
-        # type: (KielError) -> int
+    def rank(error: KielError) -> int:
         return 4 if getattr(error, "name", None) == _NOT_ATTEMPTED else order[verdict(error)]
 
     found = sorted([error for error in failures if error is not None], key=rank)
     return found[0] if found else None
 
 
-class TransactionState(object):
+class TransactionState:
     """``state`` is a state in TRANSITIONS; ``cause`` is why the last transaction cannot be committed, or None."""
 
-    def __init__(self, transactional_id):
-        # type: (str) -> None
-        self.state = "new"  # type: str
-        self.cause = None  # type: Optional[BaseException]
+    def __init__(self, transactional_id: str) -> None:
+        self.state: str = "new"
+        self.cause: BaseException | None = None
         self._id = transactional_id
 
-    def move(self, event):
-        # type: (str) -> None
+    def move(self, event: str) -> None:
         """Apply an event."""
         self.state = TRANSITIONS[self.state, event]
         if event == "begun":
             self.cause = None
 
     @property
-    def is_at_risk(self):
-        # type: () -> bool
+    def is_at_risk(self) -> bool:
         """Whether a response about records or offsets can still affect a transaction."""
         return self.state in ("open", "committing", "abortable")
 
-    def fail(self, cause):
-        # type: (BaseException) -> bool
+    def fail(self, cause: BaseException) -> bool:
         """Record an abortable error. Return whether it is the transaction's first."""
         is_first = self.cause is None and (self.state, "failed") in TRANSITIONS
         if is_first:
@@ -144,27 +134,23 @@ class TransactionState(object):
             self.move("failed")
         return is_first
 
-    def fence(self, cause):
-        # type: (KielError) -> None
+    def fence(self, cause: KielError) -> None:
         """Mark the producer as fenced, permanently."""
         self.move("fenced")
         self.cause = cause
 
-    def error(self):
-        # type: () -> Optional[KielError]
+    def error(self) -> KielError | None:
         """Return a new exception for the transaction's failure, or None if it can be committed."""
         if self.state == "fenced":
             return FencedError(self._id, self.cause)
         return None if self.cause is None else TransactionAbortedError(self.cause)
 
-    def forget(self):
-        # type: () -> None
+    def forget(self) -> None:
         """Clear the cause once it has been reported to the application."""
         if self.state != "fenced":
             self.cause = None
 
-    def check_open(self):
-        # type: () -> None
+    def check_open(self) -> None:
         """Raise unless a transaction is open and has not failed."""
         if self.state == "open" and self.cause is None:
             return
@@ -180,8 +166,7 @@ class TransactionState(object):
         )
 
 
-def outcome_lost(error):
-    # type: (KielError) -> KielError
+def outcome_lost(error: KielError) -> KielError:
     """The cause for a repeated commit that the coordinator rejects without revealing the first attempt's outcome."""
     return KielError(
         "the last transaction may have been committed, but the coordinator can no longer confirm it, possibly because "
@@ -189,7 +174,6 @@ def outcome_lost(error):
     )
 
 
-def overdue(timeout_ms):
-    # type: (float) -> DeadlineError
+def overdue(timeout_ms: float) -> DeadlineError:
     """The cause for a transaction that its coordinator would abort soon."""
     return DeadlineError("the transaction did not finish within transaction_timeout_ms=%g" % timeout_ms)

@@ -10,24 +10,21 @@ last one. kiel's other code must therefore drop a failed Future within the event
 import collections
 import functools
 import sys
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from tornado import gen
+lazy from tornado.concurrent import Future
+lazy from tornado.ioloop import IOLoop
 
 from kiel import futures
 from kiel.exc import ProduceError, RecordsLostError
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Deque, Iterator, List, Optional, Tuple  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-    from tornado.ioloop import IOLoop  # noqa: F401
-
-    # A failed Future, its error, and what to call if the application discards it unread
-    Failure = Tuple[Any, BaseException, Callable[[], None]]
+# A failed Future, its error, and what to call if the application discards it unread
+type Failure = tuple[Any, BaseException, Callable[[], None]]
 
 
-def _references(failure):
-    # type: (Tuple[Any, ...]) -> int
+def _references(failure: tuple[Any, ...]) -> int:
     return sys.getrefcount(failure[0])
 
 
@@ -38,26 +35,24 @@ _LAST_REFERENCE = _references((object(),))
 MAX_RECENT = 100
 
 
-class UnseenFailures(object):
+class UnseenFailures:
     """``reported`` is the number of unseen failures that have been raised. No sweep is needed until ``has_watched``.
 
     :param loop: returns the producer's IOLoop
     """
 
-    def __init__(self, loop):
-        # type: (Callable[[], IOLoop]) -> None
+    def __init__(self, loop: Callable[[], IOLoop]) -> None:
         self._is_on = True
         self.has_watched = False
         self.reported = 0
         self._loop = loop
         self._total = 0
-        self._cause = None  # type: Optional[BaseException]
-        self._recent = []  # type: List[Failure]
-        self._held = collections.deque()  # type: Deque[Failure]
-        self._next_sweep = None  # type: Optional[Future[None]]
+        self._cause: BaseException | None = None
+        self._recent: list[Failure] = []
+        self._held: collections.deque[Failure] = collections.deque()
+        self._next_sweep: Future[None] | None = None
 
-    def add(self, error, count):
-        # type: (BaseException, int) -> None
+    def add(self, error: BaseException, count: int) -> None:
         """Count records whose `error` nobody can read any more."""
         if not self._is_on:
             return
@@ -65,18 +60,15 @@ class UnseenFailures(object):
             self._cause = error
         self._total += count
 
-    def watch(self, future, error, count=1):
-        # type: (Any, BaseException, int) -> None
+    def watch(self, future: Any, error: BaseException, count: int = 1) -> None:
         """Count the records of a failed Future if the application discards it unread."""
         self._watch((future, error, functools.partial(self.add, error, count)))
 
-    def watch_report(self, future, error, since):
-        # type: (Any, RecordsLostError, int) -> None
+    def watch_report(self, future: Any, error: RecordsLostError, since: int) -> None:
         """Leave the failures to the next flush if the application discards this one's Future unread."""
         self._watch((future, error, functools.partial(self.undo_report, since)))
 
-    def _watch(self, failure):
-        # type: (Failure) -> None
+    def _watch(self, failure: Failure) -> None:
         if not self._is_on:
             _silence(failure)
             return
@@ -87,8 +79,7 @@ class UnseenFailures(object):
             self._loop().add_callback(self._examine_recent)
         self._recent.append(failure)
 
-    def _examine_recent(self):
-        # type: () -> None
+    def _examine_recent(self) -> None:
         """Examine as many older failures too, so that a producer that never flushes does not collect them."""
         recent = self._recent
         self._recent = []
@@ -97,8 +88,7 @@ class UnseenFailures(object):
         for failure in recent:
             self._examine(failure)
 
-    def _examine(self, failure):
-        # type: (Failure) -> None
+    def _examine(self, failure: Failure) -> None:
         # asyncio and Tornado have no public form of this flag, which reading the exception clears.
         if not failure[0]._log_traceback:  # noqa: SLF001
             return
@@ -111,8 +101,7 @@ class UnseenFailures(object):
             on_discard()
             _silence(failure)
 
-    def sweep(self):
-        # type: () -> Iterator[None]
+    def sweep(self) -> Iterator[None]:
         """Count the Futures that have been discarded, in short steps."""
         self._examine_recent()
         for _ in range(len(self._held)):
@@ -120,22 +109,19 @@ class UnseenFailures(object):
                 self._examine(self._held.popleft())
                 yield
 
-    def sweep_soon(self):
-        # type: () -> Future[None]
+    def sweep_soon(self) -> Future[None]:
         """Return the Future of a sweep that follows the pending done-callbacks. Concurrent flushes share it."""
         if self._next_sweep is None:
             self._next_sweep = self._sweep_in_next_iteration()
         return self._next_sweep
 
     @gen.coroutine
-    def _sweep_in_next_iteration(self):
-        # type: () -> Any
+    def _sweep_in_next_iteration(self) -> Any:
         yield gen.moment
         self._next_sweep = None
         yield futures.in_slices(self.sweep())
 
-    def report(self, since):
-        # type: (int) -> Optional[RecordsLostError]
+    def report(self, since: int) -> RecordsLostError | None:
         """Return the error for a flush that began when ``reported`` was `since`, or None.
 
         Flushes that overlap all get an error, because the failed record may belong to any of their callers.
@@ -146,19 +132,16 @@ class UnseenFailures(object):
         self.reported = total
         return RecordsLostError(total - since, self._cause)
 
-    def undo_report(self, since):
-        # type: (int) -> None
+    def undo_report(self, since: int) -> None:
         """Leave the failures to the next flush, because their error has not reached the application."""
         self.reported = min(self.reported, since)
 
-    def stop(self):
-        # type: () -> None
+    def stop(self) -> None:
         """Count no further failures."""
         self._is_on = False
         self.release()
 
-    def release(self):
-        # type: () -> None
+    def release(self) -> None:
         """Forget the watched Futures."""
         failures = self._recent + list(self._held)
         self._recent = []
@@ -167,23 +150,20 @@ class UnseenFailures(object):
             _silence(failure)
 
 
-def is_block_failure(error):
-    # type: (Optional[BaseException]) -> bool
+def is_block_failure(error: BaseException | None) -> bool:
     """Whether a ``with`` block ended with an error that RecordsLostError must not replace. sys.exit(0) is none."""
     if isinstance(error, SystemExit):
         return bool(error.code)
     return error is not None
 
 
-def _silence(failure):
-    # type: (Failure) -> None
+def _silence(failure: Failure) -> None:
     """kiel has logged the failed records, so their Futures need not. The Future of any other error logs that itself."""
     if isinstance(failure[1], (ProduceError, RecordsLostError)):
         failure[0].exception()
 
 
-def _drop_tracebacks(error):
-    # type: (BaseException) -> None
+def _drop_tracebacks(error: BaseException) -> None:
     """Release the frames of `error` and its causes. Those of a serializer's callers refer to the record's Future."""
     errors = [error]
     for each in errors:

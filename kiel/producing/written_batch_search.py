@@ -4,6 +4,9 @@ Each stored batch has its producer id, epoch and sequence number in its header, 
 A miss proves nothing: compaction or retention may have removed the batch.
 """
 
+from collections.abc import Iterator
+from typing import Any
+
 from tornado import gen
 
 from kiel import futures
@@ -13,14 +16,10 @@ from kiel.producing.batching import may_pass
 from kiel.protocol import errors, records
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic
 from kiel.protocol.records.batch import APPEND_TIME
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Iterator, Optional  # noqa: F401
-
-    from kiel.producing.batch import Batch  # noqa: F401
-    from kiel.producing.producer_interface import Producer  # noqa: F401
-    from kiel.protocol.fetch import FetchResponse  # noqa: F401
-    from kiel.protocol.primitives import Span  # noqa: F401
+lazy from kiel.producing.batch import Batch
+lazy from kiel.producing.producer_interface import Producer
+lazy from kiel.protocol.fetch import FetchResponse
+lazy from kiel.protocol.primitives import Span
 
 # A dedicated connection, so that a fetch quota cannot throttle produce requests.
 LANE = "log search"
@@ -29,8 +28,7 @@ FETCH_BYTES = 1024 * 1024
 
 
 @gen.coroutine
-def search(client, batch):
-    # type: (Producer, Batch) -> Any
+def search(client: Producer, batch: Batch) -> Any:
     """Read the offsets in ``batch.search_range`` from the batch's broker, and return this attempt's Result."""
     cluster = client.cluster
     ids = cluster.cluster_id, cluster.topic_ids.get(batch.topic)
@@ -50,8 +48,7 @@ def search(client, batch):
 
 
 @gen.coroutine
-def _find(client, batch):
-    # type: (Producer, Batch) -> Any
+def _find(client: Producer, batch: Batch) -> Any:
     """Return the stored batch or raise KielError. Narrows ``search_range``, so that a retry resumes the search."""
     offset, end = batch.search_range
     while offset < end and batch.waiters:
@@ -69,16 +66,14 @@ def _find(client, batch):
     raise KielError("%s: the broker acknowledged a later batch, but this one is not in its log" % batch.partition_name)
 
 
-def _fetch_request(batch, offset):
-    # type: (Batch, int) -> FetchRequest
+def _fetch_request(batch: Batch, offset: int) -> FetchRequest:
     """Return a read_uncommitted fetch, because the batch may belong to an open transaction."""
     partition = FetchPartition(partition=batch.partition, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
     topic = FetchTopic(topic=batch.topic, partitions=[partition])
     return FetchRequest(max_wait_ms=0, min_bytes=1, isolation_level=0, topics=[topic], forgotten_topics_data=[])
 
 
-def _read_records(batch, response):
-    # type: (Batch, FetchResponse) -> Optional[Span]
+def _read_records(batch: Batch, response: FetchResponse) -> Span | None:
     """Return the response's records, or None if it has none. Raise its error."""
     partitions = [each for topic in response.responses for each in topic.partitions]
     for each in [response] + partitions:
@@ -88,8 +83,7 @@ def _read_records(batch, response):
     return partitions[0].records if partitions else None
 
 
-def _scan(batch, span):
-    # type: (Batch, Optional[Span]) -> Iterator[records.Batch]
+def _scan(batch: Batch, span: Span | None) -> Iterator[records.Batch]:
     """Yield the stored batches, up to and including the one that matches."""
     for stored in records.batches(span):
         yield stored
@@ -97,6 +91,5 @@ def _scan(batch, span):
             return
 
 
-def _matches(batch, stored):
-    # type: (Batch, records.Batch) -> bool
+def _matches(batch: Batch, stored: records.Batch) -> bool:
     return (stored.producer_id, stored.producer_epoch) == batch.identity and stored.base_sequence == batch.sequence

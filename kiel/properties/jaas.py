@@ -1,11 +1,9 @@
 """Parses ``sasl.jaas.config``."""
 
 import re
+from re import Match
 
 from kiel.exc import ConfigurationError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Match, Optional  # noqa: F401
 
 # A JAAS entry is: LoginModule flag name=value ... ;
 _QUOTED = r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'"""
@@ -17,8 +15,7 @@ _ENTRY = re.compile(r"(?i)[\w.$]+\s+(?:required|requisite|sufficient|optional)\s
 _ESCAPES = dict(zip("abfnrtv", "\a\b\f\n\r\t\v"))
 
 
-def parse_options(text):
-    # type: (Optional[str]) -> Dict[str, str]
+def parse_options(text: str | None) -> dict[str, str]:
     """Return the options of the login module in ``sasl.jaas.config``."""
     if text is None:
         return {}
@@ -37,12 +34,10 @@ def parse_options(text):
     return {_unquote(name): _unquote(value) for name, value in re.findall(_OPTION, entry.group(1))}
 
 
-def _unquote(value):
-    # type: (str) -> str
+def _unquote(value: str) -> str:
     """Decode a quoted string like Java's StreamTokenizer, which Kafka uses for JAAS entries."""
 
-    def unescape(match):
-        # type: (Match[str]) -> str
+    def unescape(match: Match[str]) -> str:
         octal, character = match.groups()
         return chr(int(octal, 8)) if octal else _ESCAPES.get(character, character)
 

@@ -1,10 +1,8 @@
 """Reads the properties that name Java classes: assignors, serializers and deserializers."""
 
+from collections.abc import Collection
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Collection, List, Optional  # noqa: F401
-
-    from kiel.properties.property_file import Properties  # noqa: F401
+lazy from kiel.properties.property_file import Properties
 
 STRATEGY = "partition.assignment.strategy"
 
@@ -29,8 +27,7 @@ _STRING_SERDES = (
 )
 
 
-def take_assignors(source):
-    # type: (Properties) -> Optional[List[str]]
+def take_assignors(source: Properties) -> list[str] | None:
     """Return the names of the built-in assignors in the file. The property stays unused if it also lists others."""
     listed = source.unused.get(STRATEGY, "").replace(",", " ").split()
     names = [_ASSIGNORS.get(each, each) for each in listed]
@@ -40,16 +37,14 @@ def take_assignors(source):
     return built_in or None
 
 
-def take_overridden(source, overrides):
-    # type: (Properties, Collection[str]) -> None
+def take_overridden(source: Properties, overrides: Collection[str]) -> None:
     """Mark the properties that the application's arguments replace as used."""
     source.take(*[name for setting, name in _SERDES.items() if setting in overrides])
     if "membership_protocol" in overrides:
         source.take(STRATEGY)
 
 
-def advice(source, accepted):
-    # type: (Properties, Collection[str]) -> List[str]
+def advice(source: Properties, accepted: Collection[str]) -> list[str]:
     """Return sentences that name the arguments for unused properties. `accepted` are the client's settings.
 
     kiel does not apply a serializer class, because that would change the values of a program that relies on JSON.

@@ -1,7 +1,7 @@
 """Converts the OAuth properties of Java's client, librdkafka and Strimzi to an OAUTHBEARER mechanism."""
 
 import re
-
+from typing import Any
 from urllib.parse import urlsplit
 from urllib.request import url2pathname
 
@@ -12,9 +12,6 @@ from kiel.properties.jaas import parse_options
 from kiel.properties.property_file import Properties
 from kiel.sasl.token_sources import ASSERTION_TYPE
 from kiel.settings import BOOLEANS
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Optional, Set, Union  # noqa: F401
 
 _JAVA_PACKAGE = "org.apache.kafka.common.security.oauthbearer."
 LOGIN_HANDLERS = (
@@ -39,8 +36,7 @@ _OTHER_GRANTS = {
 }
 
 
-def mechanism(source, jaas_options):
-    # type: (Properties, Dict[str, str]) -> sasl.OAuthBearer
+def mechanism(source: Properties, jaas_options: dict[str, str]) -> sasl.OAuthBearer:
     """Return the mechanism. The JAAS options that it does not use join the unused properties of `source`."""
     jaas = Properties(jaas_options)
     extensions = _take_extensions(source, jaas)
@@ -51,8 +47,7 @@ def mechanism(source, jaas_options):
     return found
 
 
-def extensions_of(source):
-    # type: (Properties) -> Dict[str, str]
+def extensions_of(source: Properties) -> dict[str, str]:
     """Return the file's SASL extensions, without marking any property as used."""
     text = source.unused.get("sasl.jaas.config", "")
     # An entry without extensions need not be valid, because the caller may replace its mechanism.
@@ -60,8 +55,7 @@ def extensions_of(source):
     return _take_extensions(Properties(source.unused), jaas)
 
 
-def declared_extensions(source):
-    # type: (Properties) -> Set[str]
+def declared_extensions(source: Properties) -> set[str]:
     """Return the names of the file's SASL extensions for a log message, even if their properties are malformed."""
     try:
         return {name if re.match(r"[A-Za-z]+\Z", name) else "(malformed)" for name in extensions_of(source)}
@@ -69,8 +63,7 @@ def declared_extensions(source):
         return {"(malformed)"}
 
 
-def _take_extensions(source, jaas):
-    # type: (Properties, Properties) -> Dict[str, str]
+def _take_extensions(source: Properties, jaas: Properties) -> dict[str, str]:
     matches = [_JAAS_EXTENSION.match(name) for name in jaas.unused]
     pairs = [[match.group(1), jaas.unused.pop(match.group())] for match in matches if match]
     # librdkafka allows a comma in a value after a backslash.
@@ -84,8 +77,7 @@ def _take_extensions(source, jaas):
     return extensions
 
 
-def _provider(source, jaas):
-    # type: (Properties, Properties) -> Any
+def _provider(source: Properties, jaas: Properties) -> Any:
     token_file = jaas.take("oauth.access.token.location")
     if token_file is not None:
         return sasl.TokenProvider(token_file=token_file)
@@ -118,10 +110,8 @@ def _provider(source, jaas):
     return sasl.TokenProvider(url, **options)
 
 
-def _refuse_other_grants(source, jaas):
-    # type: (Properties, Properties) -> None
-    def refuse(what, name):
-        # type: (str, str) -> None
+def _refuse_other_grants(source: Properties, jaas: Properties) -> None:
+    def refuse(what: str, name: str) -> None:
         raise ConfigurationError("%s (%s) is not supported; %s" % (what, name, _OWN_PROVIDER))
 
     for name, grant in sorted(_OTHER_GRANTS.items()):
@@ -140,8 +130,7 @@ def _refuse_other_grants(source, jaas):
             refuse("the JWT bearer grant" if is_jwt_bearer else "this way to get a token", name)
 
 
-def _credentials(source, jaas):
-    # type: (Properties, Properties) -> Dict[str, Any]
+def _credentials(source: Properties, jaas: Properties) -> dict[str, Any]:
     """Return TokenProvider's arguments for the client. Like Java, prefer an assertion, then signing, then a secret."""
     client_id = _first(
         source.take(_PREFIX + "client.credentials.client.id", _PREFIX + "client.id"),
@@ -171,8 +160,7 @@ def _credentials(source, jaas):
     return {"client_id": client_id, "client_secret": secret}
 
 
-def _issuer_tls(source, jaas):
-    # type: (Properties, Properties) -> Union[bool, Dict[str, Any]]
+def _issuer_tls(source: Properties, jaas: Properties) -> bool | dict[str, Any]:
     """Return ``ssl_options`` for the issuer. The top-level ``ssl.*`` properties apply only to brokers."""
     for name in [name for name in jaas.unused if name.startswith("oauth.ssl.")]:
         jaas.unused[name[len("oauth.") :]] = jaas.unused.pop(name)
@@ -185,15 +173,13 @@ def _issuer_tls(source, jaas):
         raise ConfigurationError("TLS for the token endpoint: %s" % error)
 
 
-def _path_of(url):
-    # type: (str) -> str
+def _path_of(url: str) -> str:
     parts = urlsplit(url)
     if parts.netloc not in ("", "localhost"):
         raise ConfigurationError("a token file's URL must have the form file:///PATH")
     return url2pathname(parts.path)
 
 
-def _first(*values):
-    # type: (*Optional[str]) -> Optional[str]
+def _first(*values: str | None) -> str | None:
     """Unlike ``or``, this evaluates all arguments, so that each property counts as used."""
     return next((value for value in values if value is not None), None)

@@ -4,19 +4,14 @@ from kiel import sasl
 from kiel.exc import ConfigurationError
 from kiel.properties import oauth
 from kiel.properties.jaas import parse_options
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict  # noqa: F401
-
-    from kiel.properties.property_file import PropertyFile  # noqa: F401
+lazy from kiel.properties.property_file import PropertyFile
 
 _MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "GSSAPI", "OAUTHBEARER", "AWS_MSK_IAM")
 _CALLBACK_HANDLERS = ("sasl.login.callback.handler.class", "sasl.client.callback.handler.class")
 _CUSTOM_SASL = "pass a mechanism from kiel.sasl as sasl="
 
 
-def mechanism(source):
-    # type: (PropertyFile) -> sasl.Mechanism
+def mechanism(source: PropertyFile) -> sasl.Mechanism:
     name = source.take_choice(dict(zip(_MECHANISMS, _MECHANISMS)), "sasl.mechanism", "sasl.mechanisms")
     jaas = parse_options(source.take("sasl.jaas.config"))
     handlers = [source.unused.get(each, "") for each in _CALLBACK_HANDLERS]
@@ -48,8 +43,7 @@ def mechanism(source):
     return sasl.Plain(username, password) if name == "PLAIN" else sasl.Scram(username, password, name)
 
 
-def _msk_iam(jaas):
-    # type: (Dict[str, str]) -> sasl.Mechanism
+def _msk_iam(jaas: dict[str, str]) -> sasl.Mechanism:
     for option in "awsRoleAccessKeyId", "awsRoleSecretAccessKey", "awsRoleSessionToken", "awsRoleExternalId":
         if option in jaas:
             raise ConfigurationError("%s is not supported; put it in an AWS profile and set awsProfileName" % option)

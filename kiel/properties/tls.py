@@ -2,29 +2,25 @@
 
 import os
 import ssl
+from typing import Any
 
 from kiel import config_file_reader, settings
 from kiel.certificates import key_stores
 from kiel.certificates.loader import PEM_LIMIT_MIB, PEM_MARKER, decode_pem
 from kiel.exc import ConfigurationError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Optional, Tuple, Union  # noqa: F401
-
-    from kiel.properties.property_file import Properties  # noqa: F401
+lazy from kiel.properties.property_file import Properties
 
 
-def ssl_options(source):
-    # type: (Properties) -> Union[bool, Dict[str, Any]]
+def ssl_options(source: Properties) -> bool | dict[str, Any]:
     """Return True or a dict."""
     for name in "ssl.crl.location", "ssl.engine.factory.class", "ssl.engine.location":
         source.refuse(name, "pass an ssl.SSLContext as ssl_options=")
-    options = {
+    options: dict[str, Any] = {
         "ca_certs": source.take("ssl.ca.pem", "ssl.truststore.certificates", "ssl.ca.location"),
         "certfile": source.take("ssl.certificate.pem", "ssl.keystore.certificate.chain", "ssl.certificate.location"),
         "keyfile": source.take("ssl.key.pem", "ssl.keystore.key", "ssl.key.location"),
         "password": source.take("ssl.key.password"),
-    }  # type: Dict[str, Any]
+    }
     if options["ca_certs"] is None:
         options["ca_certs"], options["ca_password"] = _store(source, "truststore")
     if options["certfile"] is None:
@@ -42,8 +38,7 @@ def ssl_options(source):
     return {key: value for key, value in options.items() if value is not None} or True
 
 
-def _store(source, store):
-    # type: (Properties, str) -> Tuple[Optional[str], Optional[str]]
+def _store(source: Properties, store: str) -> tuple[str | None, str | None]:
     """Return the path of Java's "truststore" or "keystore", and its password if it is a PKCS12 store."""
     name = "ssl.%s.location" % store
     path = source.take(name)
@@ -51,7 +46,7 @@ def _store(source, store):
         return None, None
     try:
         data = config_file_reader.read(os.path.expanduser(path), PEM_LIMIT_MIB)
-    except (EnvironmentError, TypeError, ValueError) as error:
+    except (OSError, TypeError, ValueError) as error:
         reason = getattr(error, "strerror", None) or "invalid path"
         raise ConfigurationError("%s: cannot read %s: %s" % (name, settings.describe_path(path), reason)) from None
     if key_stores.is_pkcs12(data):

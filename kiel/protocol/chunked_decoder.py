@@ -5,22 +5,20 @@ through the codec's own readers, so results and errors are identical. Each gener
 step, and yields its result last.
 """
 
+from collections.abc import Callable, Iterator
+from typing import Any
+
 from kiel.protocol import codec, compiled_codec
 from kiel.protocol.primitives import Array, Fixed
+lazy from kiel.protocol.structs import Field, Struct
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Iterator, List, Optional, Tuple, Type  # noqa: F401
-
-    from kiel.protocol.structs import Field, Struct  # noqa: F401
-
-    Reader = Callable[[bytes, int, int], Iterator[Any]]
+type Reader = Callable[[bytes, int, int], Iterator[Any]]
 
 # A step of this size takes a fraction of a millisecond for any item type.
 ITEMS_A_STEP = 50
 
 
-def finish(steps):
-    # type: (Iterator[Any]) -> Any
+def finish(steps: Iterator[Any]) -> Any:
     """Run a step generator to completion and return its result."""
     result = None
     for result in steps:
@@ -28,14 +26,12 @@ def finish(steps):
     return result
 
 
-def compile_steps(cls, version, compact):
-    # type: (Type[Struct], int, bool) -> Reader
+def compile_steps(cls: type[Struct], version: int, compact: bool) -> Reader:
     """Return ``read(data, at, end)``, a generator that finally yields (struct, next position)."""
     read_short = compiled_codec.short_reader(cls, version, compact)
     read_long = _struct_reader(cls, version, compact)
 
-    def read(data, at, end):
-        # type: (bytes, int, int) -> Iterator[Any]
+    def read(data: bytes, at: int, end: int) -> Iterator[Any]:
         # A fetch response is usually large because of its records, which are not decoded here.
         result = read_short and read_short(data, at, end, ITEMS_A_STEP)
         return iter([result]) if result else read_long(data, at, end)
@@ -43,28 +39,24 @@ def compile_steps(cls, version, compact):
     return read
 
 
-def _is_long(field):
-    # type: (Optional[Field]) -> bool
+def _is_long(field: Field | None) -> bool:
     """Whether a field is an array that must be processed item by item."""
     if field is None or field.lenient:
         return False
     return isinstance(field.kind, Array) and not isinstance(field.kind.of, Fixed)
 
 
-def _has_long(kind):
-    # type: (object) -> bool
+def _has_long(kind: object) -> bool:
     return any(_is_long(field) for field in getattr(kind, "parts", ()))
 
 
-def _struct_reader(cls, version, compact):
-    # type: (Type[Struct], int, bool) -> Reader
-    parts = [
+def _struct_reader(cls: type[Struct], version: int, compact: bool) -> Reader:
+    parts: list[tuple[Callable[..., int], Any, Reader | None]] = [
         (step, field.name, _array_reader(field, version, compact)) if _is_long(field) else (step, None, None)
         for field, step in codec.reading_steps(cls, version, compact)
-    ]  # type: List[Tuple[Callable[..., int], Any, Optional[Reader]]]
+    ]
 
-    def read(data, at, end):
-        # type: (bytes, int, int) -> Iterator[Any]
+    def read(data: bytes, at: int, end: int) -> Iterator[Any]:
         struct = cls()
         values = vars(struct)
         for step, name, read_array in parts:
@@ -80,19 +72,17 @@ def _struct_reader(cls, version, compact):
     return read
 
 
-def _array_reader(field, version, compact):
-    # type: (Field, int, bool) -> Reader
+def _array_reader(field: Field, version: int, compact: bool) -> Reader:
     of = field.kind.of
     read_count, read_items = codec.array_readers(field, version, compact)
     read_item = _struct_reader(of, version, compact) if _has_long(of) else None
 
-    def read(data, at, end):
-        # type: (bytes, int, int) -> Iterator[Any]
+    def read(data: bytes, at: int, end: int) -> Iterator[Any]:
         left, at = read_count(data, at, end)
         if left is None:
             yield None, at
             return
-        items = []  # type: List[Any]
+        items: list[Any] = []
         while left:
             if read_item is None:
                 count = min(left, ITEMS_A_STEP)

@@ -3,16 +3,15 @@
 KIEL_PURE=1 forces the pure-Python codec.
 """
 
+from collections.abc import Callable
+from typing import Any
+
 from kiel.protocol import codec
 from kiel.protocol.primitives import Array, Bytes, Fixed, Records, String
 from kiel.protocol.records import implementation
+lazy from kiel.protocol.structs import Field, Struct
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, List, Optional, Tuple, Type  # noqa: F401
-
-    from kiel.protocol.structs import Field, Struct  # noqa: F401
-
-compiled = None  # type: Any
+compiled: Any = None
 if implementation == "compiled":
     try:
         from kiel.protocol import compiled  # type: ignore[attr-defined, no-redef]
@@ -23,8 +22,7 @@ if implementation == "compiled":
 _CODES = {"?": "?", "b": "b", "h": "h", "H": "H", "i": "i", "I": "I", "q": "q", "16s": "s"}
 
 
-def compile_plan(cls, version, compact):
-    # type: (Type[Struct], int, bool) -> codec.Plan
+def compile_plan(cls: type[Struct], version: int, compact: bool) -> codec.Plan:
     """Return a plan equivalent to that of codec.compile_plan."""
     slow = codec.compile_plan(cls, version, compact)
     if compiled is None:
@@ -32,32 +30,30 @@ def compile_plan(cls, version, compact):
     return codec.Plan(_reader(cls, version, compact, slow.read).read, _writer(cls, version, compact, slow.write).write)
 
 
-def short_reader(cls, version, compact):
-    # type: (Type[Struct], int, bool) -> Optional[Callable[[bytes, int, int, int], Optional[Tuple[Struct, int]]]]
+def short_reader(
+    cls: type[Struct], version: int, compact: bool
+) -> Callable[[bytes, int, int, int], tuple[Struct, int] | None] | None:
     """Return the compiled ``read_short`` function for a struct, or None if there is none."""
     return _reader(cls, version, compact).read_short if compiled is not None and _counts_items(cls) else None
 
 
-def _counts_items(cls):
-    # type: (Type[Struct]) -> bool
+def _counts_items(cls: type[Struct]) -> bool:
     """Whether the compiled codec reads all arrays itself. It delegates arrays of strings."""
     items = [field.kind.of for field in cls.parts if isinstance(field.kind, Array)]
     return all(_counts_items(item) if hasattr(item, "parts") else isinstance(item, Fixed) for item in items)
 
 
-def _reader(cls, version, compact, slow=None):
-    # type: (Type[Struct], int, bool, Optional[Callable[..., Any]]) -> Any
+def _reader(cls: type[Struct], version: int, compact: bool, slow: Callable[..., Any] | None = None) -> Any:
     shared, fresh = codec.absent(cls, version)
-    fields = list(cls.parts)  # type: List[Field]
+    fields: list[Field] = list(cls.parts)
     parts = [_part(field, version, compact, _reader, codec.field_reader) for field in fields if field.in_body(version)]
     if compact:
         parts.append(compiled.Part(compiled.Kind.TAGS, None, other=codec.tags_reader(cls, version)))
     return compiled.Reader(cls, shared, fresh, parts, compact, slow)
 
 
-def _writer(cls, version, compact, slow=None):
-    # type: (Type[Struct], int, bool, Optional[Callable[..., Any]]) -> Any
-    fields = list(cls.parts)  # type: List[Field]
+def _writer(cls: type[Struct], version: int, compact: bool, slow: Callable[..., Any] | None = None) -> Any:
+    fields: list[Field] = list(cls.parts)
     left_out = [(field.name, field.fresh()) for field in codec.never_left_out(cls, version)]
     parts = [
         _part(field, version, compact, _writer, lambda *about: codec.field_writer(cls, *about))
@@ -70,8 +66,13 @@ def _writer(cls, version, compact, slow=None):
     return compiled.Writer(left_out, parts, compact, slow)
 
 
-def _part(field, version, compact, of_struct, of_field):
-    # type: (Field, int, bool, Callable[..., Any], Callable[[Field, int, bool], Any]) -> Any
+def _part(
+    field: Field,
+    version: int,
+    compact: bool,
+    of_struct: Callable[..., Any],
+    of_field: Callable[[Field, int, bool], Any],
+) -> Any:
     """The Part for a field in a version's body."""
     kinds = compiled.Kind
     kind = field.kind

@@ -3,9 +3,6 @@
 from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Tuple  # noqa: F401
-
 LITERAL = 3
 
 
@@ -49,9 +46,8 @@ class CreateAclsRequest(Request):
     throttle_from = 1
     parts = (Field("creations", Array(AclCreation)),)
 
-    def least_version(self):
-        # type: () -> Tuple[int, str]
+    def least_version(self) -> tuple[int, str]:
         """Prefixed resource patterns require KIP-290."""
         if any(each.resource_pattern_type != LITERAL for each in self.creations):
             return 1, "2.0"
-        return super(CreateAclsRequest, self).least_version()
+        return super().least_version()

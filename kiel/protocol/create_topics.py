@@ -3,9 +3,6 @@
 from kiel.protocol.primitives import Array, Boolean, Int8, Int16, Int32, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Tuple  # noqa: F401
-
 
 class CreatableTopicConfigs(Struct):
     parts = (
@@ -84,10 +81,9 @@ class CreateTopicsRequest(Request):
         Field("validate_only", Boolean, since=1),
     )
 
-    def least_version(self):
-        # type: () -> Tuple[int, str]
+    def least_version(self) -> tuple[int, str]:
         if any(
             -1 in (topic.num_partitions, topic.replication_factor) and not topic.assignments for topic in self.topics
         ):
             return 4, "2.4"
-        return (1, "0.10.2") if self.validate_only else super(CreateTopicsRequest, self).least_version()
+        return (1, "0.10.2") if self.validate_only else super().least_version()

@@ -52,8 +52,7 @@ class DeleteAclsRequest(Request):
     throttle_from = 1
     parts = (Field("filters", Array(DeleteAclsFilter)),)
 
-    def for_version(self, version):
-        # type: (int) -> DeleteAclsRequest
+    def for_version(self, version: int) -> DeleteAclsRequest:
         if version >= WITH_PATTERNS:
             return self
         return DeleteAclsRequest(filters=[without_patterns(each) for each in self.filters])

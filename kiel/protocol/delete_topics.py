@@ -50,8 +50,7 @@ class DeleteTopicsRequest(Request):
         Field("timeout_ms", Int32),
     )
 
-    def for_version(self, version):
-        # type: (int) -> DeleteTopicsRequest
+    def for_version(self, version: int) -> DeleteTopicsRequest:
         if version >= _WITH_IDS or not self.topics:
             return self
         return DeleteTopicsRequest(topic_names=[topic.name for topic in self.topics], timeout_ms=self.timeout_ms)

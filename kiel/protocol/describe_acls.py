@@ -1,12 +1,11 @@
 """DescribeAcls: list the ACLs that match a filter."""
 
+from typing import TypeVar
+
 from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # Python 2.7 has no typing module.
-    from typing import TypeVar  # noqa: F401
-
-    Filter = TypeVar("Filter", bound=Struct)
+Filter = TypeVar("Filter", bound="Struct")
 
 # The first version with resource pattern types (KIP-290).
 WITH_PATTERNS = 1
@@ -64,13 +63,11 @@ class DescribeAclsRequest(Request):
         Field("permission_type", Int8),
     )
 
-    def for_version(self, version):
-        # type: (int) -> DescribeAclsRequest
+    def for_version(self, version: int) -> DescribeAclsRequest:
         return self if version >= WITH_PATTERNS else without_patterns(self)
 
 
-def without_patterns(acl_filter):
-    # type: (Filter) -> Filter
+def without_patterns[Filter: "Struct"](acl_filter: Filter) -> Filter:
     """Adapt a filter for brokers with only literal and wildcard ACLs, where all but "prefixed" are equivalent."""
     if acl_filter.pattern_type_filter == PREFIXED:
         return acl_filter

@@ -1,10 +1,9 @@
 """DescribeConfigs: topic and broker configs, and their sources."""
 
+from collections.abc import Iterable
+
 from kiel.protocol.primitives import Array, Boolean, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Iterable  # noqa: F401
 
 
 class DescribeConfigsSynonym(Struct):
@@ -73,8 +72,7 @@ class DescribeConfigsRequest(Request):
     )
 
 
-def all_configs_request(resource_type, names):
-    # type: (int, Iterable[str]) -> DescribeConfigsRequest
+def all_configs_request(resource_type: int, names: Iterable[str]) -> DescribeConfigsRequest:
     """Return a request for every config of these resources. The caller picks those that it needs.
 
     Some servers mishandle ``configuration_keys``; Kafka itself had such a bug (KAFKA-12235).

@@ -3,9 +3,6 @@
 from kiel.protocol.primitives import Array, Int16, Int32, Int64, String
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Tuple  # noqa: F401
-
 
 class ListedTransaction(Struct):
     parts = (
@@ -44,6 +41,5 @@ class ListTransactionsRequest(Request):
         Field("duration_filter", Int64, since=1, default=-1),
     )
 
-    def least_version(self):
-        # type: () -> Tuple[int, str]
+    def least_version(self) -> tuple[int, str]:
         return (1, "3.8") if self.duration_filter >= 0 else (0, self.kafka)

@@ -3,11 +3,13 @@
 Version 0 keeps them in ZooKeeper, the others in Kafka. From version 10 on topics go by their ids: what is committed
 for a topic that was deleted doesn't reach one of the same name.
 """
+from typing import TYPE_CHECKING
+
 from kiel.protocol import topic_ids
 from kiel.protocol.primitives import Array, Int16, Int32, Int64, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Iterable, Optional  # noqa: F401
 
 

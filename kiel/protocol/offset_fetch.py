@@ -2,12 +2,14 @@
 
 Version 0 reads them from ZooKeeper, the others from Kafka. From version 10 on topics go by their ids.
 """
+from typing import TYPE_CHECKING
+
 from kiel.exc import ProtocolError
 from kiel.protocol import topic_ids
 from kiel.protocol.primitives import Array, Boolean, Int16, Int32, Int64, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Any, Iterable, Optional  # noqa: F401
 
 # the first version that can list all offsets of a group (KIP-88)

@@ -1,17 +1,15 @@
 """Reads the error codes of any response, and the resources that they concern, from the message's declaration."""
 
 import collections
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 from kiel.protocol.coordinator import TRANSACTION
 from kiel.protocol.primitives import Array
+lazy from kiel.protocol.schema import Request, Response, Struct
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterable, Iterator, Mapping, Optional, Sequence, Tuple, Type  # noqa: F401
-
-    from kiel.protocol.schema import Request, Response, Struct  # noqa: F401
-
-    Resource = Tuple[str, ...]  # such as ("group billing", "topic orders")
-    Entry = Tuple[Resource, Optional[int], int]  # (resource, partition, error code)
+type Resource = tuple[str, ...]  # such as ("group billing", "topic orders")
+type Entry = tuple[Resource, int | None, int]  # (resource, partition, error code)
 
 _CODE_FIELDS = ("error_code", "partition_error_code", "acknowledge_error_code")
 _PARTITION_FIELDS = ("partition_index", "partition_id", "partition", "index")
@@ -34,11 +32,10 @@ _SESSION_APIS = ("fetch", "share_fetch", "share_acknowledge")
 # The field names of a struct class. `arrays` lists (field, Layout) for the arrays that contain error codes.
 Layout = collections.namedtuple("Layout", "codes names partition arrays")
 
-_layouts = {}  # type: Dict[Type[Struct], Layout]
+_layouts: dict[type[Struct], Layout] = {}
 
 
-def _layout(cls):
-    # type: (Type[Struct]) -> Layout
+def _layout(cls: type[Struct]) -> Layout:
     if cls in _layouts:
         return _layouts[cls]
     arrays = []
@@ -57,14 +54,12 @@ def _layout(cls):
     return _layouts[cls]
 
 
-def has_error(struct):
-    # type: (Struct) -> bool
+def has_error(struct: Struct) -> bool:
     """Whether a response, or a part of one, has an error code at any level. This runs for every response."""
     return _any_error((struct,), _layout(type(struct)))
 
 
-def _any_error(structs, layout):
-    # type: (Sequence[Struct], Layout) -> bool
+def _any_error(structs: Sequence[Struct], layout: Layout) -> bool:
     for field in layout.codes:
         for struct in structs:
             if getattr(struct, field):
@@ -76,8 +71,7 @@ def _any_error(structs, layout):
     return False
 
 
-def entries(response, struct, topic_names):
-    # type: (Response, Struct, Mapping[Any, str]) -> Iterator[Entry]
+def entries(response: Response, struct: Struct, topic_names: Mapping[Any, str]) -> Iterator[Entry]:
     """Yield an Entry for each error code, 0 included, in `struct`: the response or a part of it.
 
     The parts of a failed struct are skipped. `topic_names` is {topic id: name}.
@@ -89,14 +83,12 @@ def entries(response, struct, topic_names):
     return reader.entries((struct,), resource)
 
 
-class _Reader(object):
-    def __init__(self, response, topic_names):
-        # type: (Response, Mapping[Any, str]) -> None
+class _Reader:
+    def __init__(self, response: Response, topic_names: Mapping[Any, str]) -> None:
         self._response = response
         self._topic_names = topic_names
 
-    def entries(self, structs, outer):
-        # type: (Iterable[Struct], Resource) -> Iterator[Entry]
+    def entries(self, structs: Iterable[Struct], outer: Resource) -> Iterator[Entry]:
         for struct in structs:
             layout = _layout(type(struct))
             resource = self._resource(struct, outer)
@@ -111,8 +103,7 @@ class _Reader(object):
                 for entry in self.entries(getattr(struct, field) or (), resource):
                     yield entry
 
-    def session_entries(self, outer):
-        # type: (Resource) -> Iterator[Entry]
+    def session_entries(self, outer: Resource) -> Iterator[Entry]:
         """A session's own error concerns one broker. Its response may omit a partition that has no error or records."""
         response = self._response
         yield outer + ("broker %d" % response.broker_id,), None, response.error_code
@@ -128,8 +119,7 @@ class _Reader(object):
                 if (resource, partition) not in answered:
                     yield resource, partition, 0
 
-    def _resource(self, struct, outer):
-        # type: (Struct, Resource) -> Resource
+    def _resource(self, struct: Struct, outer: Resource) -> Resource:
         for field in _layout(type(struct)).names:
             value = getattr(struct, field)
             if field == "topic_id":
@@ -140,27 +130,23 @@ class _Reader(object):
         return outer
 
 
-def _partition(struct):
-    # type: (Struct) -> Optional[int]
+def _partition(struct: Struct) -> int | None:
     field = _layout(type(struct)).partition
     return getattr(struct, field) if field else None
 
 
-def _name(kind, value):
-    # type: (str, object) -> str
+def _name(kind: str, value: object) -> str:
     """On Python 2.7, an application's own request may hold a name as UTF-8 bytes."""
     if isinstance(value, bytes):
         value = value.decode("utf-8", "replace")
     return "%s %s" % (kind, value)
 
 
-def _key_kind(request):
-    # type: (Request) -> str
+def _key_kind(request: Request) -> str:
     return "transactional id" if getattr(request, "key_type", None) == TRANSACTION else "group"
 
 
-def _requested_resource(response):
-    # type: (Response) -> Resource
+def _requested_resource(response: Response) -> Resource:
     """Return the group or transactional id of the whole request, which its response may not repeat."""
     request = response.request
     if response.api == "group_coordinator" and not response.coordinators:

@@ -18,12 +18,14 @@ raises ProtocolError, unless it is the default or the field is ignorable; so do 
 strict decoding.
 """
 
+from typing import TYPE_CHECKING
+
 from kiel.exc import ProtocolError
 from kiel.protocol.chunked_decoder import compile_steps
 from kiel.protocol.compiled_codec import compile_plan
 from kiel.protocol.structs import Field, Struct
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if TYPE_CHECKING:
     from typing import Any, Optional, Tuple  # noqa: F401
 
 __all__ = ["Field", "Message", "Request", "Response", "Struct"]

@@ -1,16 +1,15 @@
 """Fields and structs: the declarations that the codecs compile, and that `schema` builds messages from."""
 
 import functools
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from kiel.protocol.primitives import Array, Bytes, Nullable, Records
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Iterator, Optional, Tuple, Type  # noqa: F401
 
 _UNSET = object()
 
 
-class Field(object):
+class Field:
     """One field of a struct.
 
     :param since: the first version with the field
@@ -25,19 +24,18 @@ class Field(object):
 
     def __init__(
         self,
-        name,  # type: str
-        kind,  # type: Any
-        since=0,  # type: int
-        until=None,  # type: Optional[int]
-        default=_UNSET,  # type: Any
-        ignorable=False,  # type: bool
-        nullable_since=None,  # type: Optional[int]
-        tag=None,  # type: Optional[int]
-        tagged_since=None,  # type: Optional[int]
-        lenient=False,  # type: bool
-        sensitive=False,  # type: bool
-    ):
-        # type: (...) -> None
+        name: str,
+        kind: Any,
+        since: int = 0,
+        until: int | None = None,
+        default: Any = _UNSET,
+        ignorable: bool = False,
+        nullable_since: int | None = None,
+        tag: int | None = None,
+        tagged_since: int | None = None,
+        lenient: bool = False,
+        sensitive: bool = False,
+    ) -> None:
         self.name = name
         self.since = since
         self.until = until
@@ -59,39 +57,32 @@ class Field(object):
         is_struct = self.default is _UNSET
         self.mutable = is_struct or (isinstance(self.kind, Array) and self.default is not None)
         # Creates a mutable field's default.
-        self.factory = None  # type: Optional[Callable[[], Any]]
+        self.factory: Callable[[], Any] | None = None
         if self.mutable:
             self.factory = _default_factory(self.kind) if is_struct else functools.partial(list, self.default)
 
-    def fresh(self):
-        # type: () -> Any
+    def fresh(self) -> Any:
         """Return the default value, as a new object if it is mutable."""
         return self.default if self.factory is None else self.factory()
 
-    def exists_at(self, version):
-        # type: (int) -> bool
+    def exists_at(self, version: int) -> bool:
         return self.since <= version and (self.until is None or version <= self.until)
 
-    def tagged_at(self, version):
-        # type: (int) -> bool
+    def tagged_at(self, version: int) -> bool:
         return self.tag is not None and self.exists_at(version) and version >= self.tagged_since
 
-    def in_body(self, version):
-        # type: (int) -> bool
+    def in_body(self, version: int) -> bool:
         """Whether the version has it as an ordinary field, not a tagged one."""
         return self.exists_at(version) and not self.tagged_at(version)
 
-    def nullable_at(self, version):
-        # type: (int) -> bool
+    def nullable_at(self, version: int) -> bool:
         return self.nullable_since is not None and version >= self.nullable_since
 
-    def __repr__(self):
-        # type: () -> str
+    def __repr__(self) -> str:
         return "Field(%r, %r)" % (self.name, self.kind)
 
 
-def _default_factory(cls):
-    # type: (Type[Struct]) -> Callable[[], Struct]
+def _default_factory(cls: type[Struct]) -> Callable[[], Struct]:
     """Return a factory for default instances of `cls`. It copies a prototype if all the values are immutable.
 
     That saves an awaited produce() 1% of its instructions. Every partition in a Fetch response has three such structs.
@@ -101,8 +92,7 @@ def _default_factory(cls):
     values = vars(cls())
     new = cls.__new__
 
-    def make():
-        # type: () -> Struct
+    def make() -> Struct:
         struct = new(cls)
         struct.__dict__ = values.copy()
         return struct
@@ -110,8 +100,7 @@ def _default_factory(cls):
     return make
 
 
-def constructor(cls):
-    # type: (Type[Struct]) -> Callable[..., Any]
+def constructor(cls: type[Struct]) -> Callable[..., Any]:
     """Return a function that creates a `cls` from all its fields. It saves an awaited produce() 4% in instructions.
 
     Like a named tuple's, its source is generated, so that the interpreter binds the arguments.
@@ -119,20 +108,19 @@ def constructor(cls):
     names = [field.name for field in cls.parts]
     lines = ["def create(%s):" % ", ".join(names), "_struct = _new(_cls)"]
     lines += ["_struct.%s = %s" % (name, name) for name in names] + ["return _struct"]
-    scope = {"_new": object.__new__, "_cls": cls}  # type: Any
+    scope: Any = {"_new": object.__new__, "_cls": cls}
     exec("\n    ".join(lines), scope)
-    create = scope["create"]  # type: Callable[..., Any]
+    create: Callable[..., Any] = scope["create"]
     return create
 
 
-class Struct(object):
+class Struct:
     """Holds the fields that `parts` declares. Omitted fields get their defaults."""
 
-    parts = ()  # type: Tuple[Field, ...]
+    parts: tuple[Field, ...] = ()
     __hash__ = None  # type: ignore[assignment]
 
-    def __init__(self, **values):
-        # type: (**Any) -> None
+    def __init__(self, **values: Any) -> None:
         for field in self.parts:
             if field.name not in values:
                 values[field.name] = field.fresh()
@@ -143,30 +131,24 @@ class Struct(object):
 
     if False:  # Type checkers cannot see the attributes that `parts` declares.
 
-        def __getattr__(self, name):
-            # type: (str) -> Any
+        def __getattr__(self, name: str) -> Any:
             pass
 
-        def __setattr__(self, name, value):
-            # type: (str, Any) -> None
+        def __setattr__(self, name: str, value: Any) -> None:
             pass
 
-    def __eq__(self, other):
-        # type: (object) -> bool
+    def __eq__(self, other: object) -> bool:
         if type(self) is not type(other):
             return NotImplemented
         return all(getattr(self, field.name) == getattr(other, field.name) for field in self.parts)
 
-    def __ne__(self, other):
-        # type: (object) -> bool
+    def __ne__(self, other: object) -> bool:
         return not self == other
 
-    def __repr__(self):
-        # type: () -> str
+    def __repr__(self) -> str:
         return "%s(%s)" % (type(self).__name__, ", ".join(self._describe_fields()))
 
-    def _describe_fields(self):
-        # type: () -> Iterator[str]
+    def _describe_fields(self) -> Iterator[str]:
         """Yield the non-default fields. Long lists and bytes, which may be secret, show only their length."""
         for field in self.parts:
             value = getattr(self, field.name)

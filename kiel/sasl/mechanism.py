@@ -1,7 +1,9 @@
 """What every SASL mechanism is to the connection that uses it."""
+from typing import TYPE_CHECKING
+
 from tornado.concurrent import Future
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Awaitable, Generator, Optional, Union  # noqa: F401
 
     Exchange = Generator[Union[bytes, Awaitable[bytes]], bytes, None]

@@ -2,15 +2,14 @@
 
 import os
 import re
+from collections.abc import Awaitable, Generator
+from typing import Any
 
 from tornado import ioloop
 
 from kiel import libraries, settings
 from kiel.exc import AuthenticationError, ConfigurationError
 from kiel.sasl.oauth import OAuthBearer
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Awaitable, Generator, Optional  # noqa: F401
 
 _REGION_IN_HOST = re.compile(r"\.kafka(?:-serverless)?\.([a-z0-9-]+)\.amazonaws\.com(?:\.cn)?\.?\Z")
 
@@ -26,9 +25,14 @@ class MskIam(OAuthBearer):
     :param session_name: the session name for `role_arn`
     """
 
-    def __init__(self, region=None, profile=None, role_arn=None, session_name="kiel"):
-        # type: (Optional[str], Optional[str], Optional[str], str) -> None
-        super(MskIam, self).__init__(self._sign)  # type: ignore[arg-type]  # _request_token passes the region
+    def __init__(
+        self,
+        region: str | None = None,
+        profile: str | None = None,
+        role_arn: str | None = None,
+        session_name: str = "kiel",
+    ) -> None:
+        super().__init__(self._sign)  # type: ignore[arg-type]  # _request_token passes the region
         if profile is not None and role_arn is not None:
             raise ConfigurationError("cannot combine an AWS profile with a role; set role_arn in the profile instead")
         self.region = None if region is None else settings.text("region", region)
@@ -39,24 +43,20 @@ class MskIam(OAuthBearer):
             from aws_msk_iam_sasl_signer import MSKAuthTokenProvider
         self._signer = MSKAuthTokenProvider
 
-    def exchange(self, host):
-        # type: (str) -> Generator[Any, Any, None]
+    def exchange(self, host: str) -> Generator[Any, Any]:
         if not self._region_of(host):
             raise AuthenticationError(host, "the host name contains no AWS region; set region or AWS_REGION")
-        return super(MskIam, self).exchange(host)
+        return super().exchange(host)
 
-    def _region_of(self, host):
-        # type: (str) -> Optional[str]
+    def _region_of(self, host: str) -> str | None:
         match = _REGION_IN_HOST.search(host.lower())
         default = os.environ.get("AWS_REGION") or os.environ.get("AWS_DEFAULT_REGION")
         return self.region or (match.group(1) if match else default)
 
-    def _request_token(self, host):
-        # type: (str) -> Awaitable[str]
+    def _request_token(self, host: str) -> Awaitable[str]:
         return ioloop.IOLoop.current().run_in_executor(None, self._sign, self._region_of(host))
 
-    def _sign(self, region):
-        # type: (Optional[str]) -> str
+    def _sign(self, region: str | None) -> str:
         if self.role_arn is not None:
             return self._signer.generate_auth_token_from_role_arn(region, self.role_arn, self.session_name)[0]
         if self.profile is not None:

@@ -1,6 +1,7 @@
 """OAUTHBEARER (RFC 7628, KIP-255): a token of an identity provider stands in for name and password."""
 import json
 import re
+from typing import TYPE_CHECKING
 
 from tornado import gen
 
@@ -10,7 +11,7 @@ from kiel.sasl.mechanism import LeasedToken, Mechanism
 from kiel.sasl.token_provider import TokenLease, describe_proxy
 from kiel.sasl.token_sources import TOKEN_SYNTAX, TokenError
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Awaitable, Callable, Dict, List, Optional, Union  # noqa: F401
 
     from kiel.sasl.mechanism import Exchange  # noqa: F401

@@ -1,10 +1,12 @@
 """PLAIN (RFC 4616): name and password as they are, so only TLS keeps them from others on the way."""
+from typing import TYPE_CHECKING
+
 import six
 
 from kiel import settings
 from kiel.sasl.mechanism import Mechanism
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from kiel.sasl.mechanism import Exchange  # noqa: F401
 
 

@@ -6,6 +6,7 @@ import hashlib
 import hmac
 import os
 import re
+from typing import TYPE_CHECKING
 
 import six
 from tornado import gen, ioloop
@@ -15,7 +16,7 @@ from kiel.exc import AuthenticationError
 from kiel.sasl.mechanism import Mechanism
 from kiel.sasl.saslprep import prepare
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Literal  # noqa: F401
 
     from kiel.sasl.mechanism import Exchange  # noqa: F401

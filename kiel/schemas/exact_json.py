@@ -1,11 +1,9 @@
 """Parses JSON without losing the digits that a float cannot hold."""
 
-from __future__ import annotations
-
 import decimal
 import json
 import re
-from typing import Any, List, Union
+from typing import Any
 
 # A float keeps 15 digits, and exponents of two digits.
 _LONG_NUMBER = re.compile(rb"[\d.]{17}|\d[eE][-+]?\d{3}")
@@ -18,7 +16,7 @@ class ExactNumber(float):
         self.text = text
 
 
-def loads(text: Union[str, bytes]) -> Any:
+def loads(text: str | bytes) -> Any:
     return json.loads(text, parse_float=ExactNumber)
 
 
@@ -29,7 +27,7 @@ def may_lose_digits(data: bytes) -> bool:
 
 def loses_digits(data: bytes) -> bool:
     """Whether a valid document has a number that changes on its way through a float."""
-    numbers: List[str] = []
+    numbers: list[str] = []
     if may_lose_digits(data):
         json.loads(data, parse_float=numbers.append)
     return any(decimal.Decimal(each) != decimal.Decimal(repr(float(each))) for each in numbers)

@@ -1,7 +1,5 @@
 """Parses JSON that may contain comments, as Java's Avro allows in a schema."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,12 +1,11 @@
 """JSON values: typed by a model, or validated by a registered JSON Schema."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json
 import operator
-from typing import Any, Callable, Iterable, List, Optional, Tuple, Type, overload
+from collections.abc import Callable, Iterable
+from typing import Any, overload
 from urllib.parse import unquote
 
 from kiel import escaping, libraries, settings
@@ -47,7 +46,7 @@ class Json(Format[T]):
 
     _model: model_adapters.ModelAdapter
 
-    def __init__(self, model: Type[T]) -> None:
+    def __init__(self, model: type[T]) -> None:
         self._model = model_adapters.ModelAdapter(model)
         self._validates_itself = hasattr(model, "__pydantic_validator__")
 
@@ -62,10 +61,10 @@ class Json(Format[T]):
         except Exception as error:
             raise mismatch(error, f"model {model.name}", is_key) from None
 
-    def decoder(self, topic: Optional[str], is_key: bool) -> Callable[..., T]:
+    def decoder(self, topic: str | None, is_key: bool) -> Callable[..., T]:
         read = self._model.from_json
 
-        def decode(data: bytes, headers: Optional[Headers] = None) -> T:
+        def decode(data: bytes, headers: Headers | None = None) -> T:
             try:
                 return read(data)
             except MemoryError:
@@ -105,7 +104,7 @@ class JsonSchema(RegistryFormat[T]):
         self,
         registry: Registry,
         schema: Any = None,
-        model: Optional[Type[T]] = None,
+        model: type[T] | None = None,
         register: Register = True,
         subject: Strategy = "topic",
         references: References = None,
@@ -129,19 +128,19 @@ class JsonSchema(RegistryFormat[T]):
         self._model = None if model is None else model_adapters.ModelAdapter(model)
         super().__init__(registry, json_source("JSON", schema, references), register, subject, ignore_rules)
 
-    def _record_name(self, text: str) -> Optional[str]:
+    def _record_name(self, text: str) -> str | None:
         schema = json.loads(text)
         return schema.get("title") if isinstance(schema, dict) else None
 
     def _compile_writer(self, schema: ResolvedSchema) -> Write:
         return compile_writer(schema, self._model, self._validate)
 
-    def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
+    def _compile_reader(self, writer: ResolvedSchema, reader: ResolvedSchema | None = None) -> Read:
         return compile_reader(writer, reader, self._model, self._validate)
 
 
 def compile_writer(
-    schema: ResolvedSchema, model: Optional[model_adapters.ModelAdapter] = None, validate: bool = True
+    schema: ResolvedSchema, model: model_adapters.ModelAdapter | None = None, validate: bool = True
 ) -> Write:
     try:
         # Even without validation, the schema decides which of a model's fields are omitted.
@@ -159,12 +158,12 @@ def compile_writer(
             try:
                 if validator.is_valid(value):
                     return _encode_plain(value).encode()
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 # It contains other types than JSON's, such as datetimes, so validate its JSON form.
                 pass
             try:
                 data = _encode_any(value).encode()
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 with contextlib.suppress(RecursionError):  # The value may contain itself.
                     model_adapters.check_leaves(value, _encode_any)
                 raise
@@ -180,9 +179,9 @@ def compile_writer(
     return write
 
 
-def _omissions(errors: Iterable[Any], value: Any) -> List[Tuple[Any, ...]]:
+def _omissions(errors: Iterable[Any], value: Any) -> list[tuple[Any, ...]]:
     """Return the paths of the model fields that the schema rejects, and that a consumer's model would restore."""
-    paths: List[Tuple[Any, ...]] = []
+    paths: list[tuple[Any, ...]] = []
     for error in errors:
         path = tuple(error.instance_path)
         rejected = [path] if path else []
@@ -196,7 +195,7 @@ def _omissions(errors: Iterable[Any], value: Any) -> List[Tuple[Any, ...]]:
     return paths
 
 
-def _is_omissible(value: Any, path: Tuple[Any, ...]) -> bool:
+def _is_omissible(value: Any, path: tuple[Any, ...]) -> bool:
     """Whether `path` leads to a computed field, or to an optional field that is None."""
     owner = functools.reduce(child_of, path[:-1], value)
     kind: type = type(owner)
@@ -209,8 +208,8 @@ def _is_omissible(value: Any, path: Tuple[Any, ...]) -> bool:
 
 def compile_reader(
     writer: ResolvedSchema,
-    reader: Optional[ResolvedSchema] = None,
-    model: Optional[model_adapters.ModelAdapter] = None,
+    reader: ResolvedSchema | None = None,
+    model: model_adapters.ModelAdapter | None = None,
     validate: bool = True,
 ) -> Read:
     unvalidated = from_json if model is None else model.from_json
@@ -258,12 +257,12 @@ def _own_type_validator(writer: ResolvedSchema, reader: ResolvedSchema) -> Any:
         return _validator(ANY_VALUE)
 
 
-def _event_types(schema: ResolvedSchema) -> Tuple[Optional[str], List[Tuple[Optional[str], Any]]]:
+def _event_types(schema: ResolvedSchema) -> tuple[str | None, list[tuple[str | None, Any]]]:
     """Return the keyword of a top-level union, or None, and the (title, definition) of each type in it."""
     root = json.loads(schema.text)
     referenced = dict(schema.referenced)
 
-    def title(definition: Any) -> Optional[str]:
+    def title(definition: Any) -> str | None:
         target = definition.get("$ref") if isinstance(definition, dict) else None
         if isinstance(target, str) and target in referenced:
             definition = json.loads(referenced[target])

@@ -1,10 +1,9 @@
 """Converts between JSON text and Avro or JSON Schema values, for tools that do not know the schema type."""
 
-from __future__ import annotations
-
 import contextlib
 import re
-from typing import Any, Mapping, Optional
+from collections.abc import Mapping
+from typing import Any
 
 from kiel.clients.record_serialization import from_json
 from kiel.exc import SchemaError
@@ -34,7 +33,7 @@ class JsonText(bytes):
     types: Mapping[str, str] = {}
 
 
-def json_text(text: bytes, origin: str, types: Optional[Mapping[str, str]]) -> JsonText:
+def json_text(text: bytes, origin: str, types: Mapping[str, str] | None) -> JsonText:
     result = JsonText(text)
     result.origin = origin
     result.types = types or {}
@@ -49,7 +48,7 @@ class JsonTranscoder(RegistryFormat[bytes]):
     def __init__(
         self,
         registry: Registry,
-        source: Optional[SchemaSource] = None,
+        source: SchemaSource | None = None,
         legacy_bytes: bool = False,
         validate: bool = True,
         ignore_rules: bool = False,
@@ -82,7 +81,7 @@ class JsonTranscoder(RegistryFormat[bytes]):
 
         return write_text
 
-    def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
+    def _compile_reader(self, writer: ResolvedSchema, reader: ResolvedSchema | None = None) -> Read:
         if not _is_avro(writer):
             return _json_schema_reader(writer, self._validate)
         schema = AvroSchema(writer)

@@ -4,12 +4,11 @@ Callers drive the retries: a lookup makes another attempt only while a caller st
 caller that started it, so the cache needs no closing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import random
-from typing import Any, Awaitable, Callable, Dict, Hashable, Optional, TypeVar
+from collections.abc import Awaitable, Callable, Hashable
+from typing import Any, TypeVar
 
 from kiel import backoff, clock, futures
 from kiel.exc import KielError, SchemaError, SchemaMismatchError
@@ -59,9 +58,9 @@ class SchemaLookup:
         self._used_at = self._began
         self._attempts = 0
         self._expires_at = math.inf
-        self._error: Optional[Exception] = None
-        self._waits: Dict[asyncio.AbstractEventLoop, asyncio.Future[None]] = {}
-        self.refusal: Optional[KielError] = None
+        self._error: Exception | None = None
+        self._waits: dict[asyncio.AbstractEventLoop, asyncio.Future[None]] = {}
+        self.refusal: KielError | None = None
 
     @property
     def is_expired(self) -> bool:
@@ -131,8 +130,8 @@ class LookupCache:
     """Results never expire, and all callers of one key share its attempts."""
 
     def __init__(self) -> None:
-        self._results: Dict[Hashable, Any] = {}
-        self._unresolved: Dict[Hashable, SchemaLookup] = {}
+        self._results: dict[Hashable, Any] = {}
+        self._unresolved: dict[Hashable, SchemaLookup] = {}
         self._evict_at = MAX_UNRESOLVED
 
     def get(self, key: Hashable, what: str, operation: Operation[T], missing_seconds: float = 0) -> T:

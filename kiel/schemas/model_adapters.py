@@ -1,7 +1,5 @@
 """Converts between plain values and the application's classes: pydantic models, msgspec Structs and dataclasses."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import datetime
@@ -10,7 +8,8 @@ import enum
 import json
 import typing
 import uuid
-from typing import Any, Callable, List, Mapping, Optional
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from kiel import libraries, settings
 from kiel.exc import ConfigurationError
@@ -82,7 +81,7 @@ class ModelAdapter:
 
     def __init__(self, model: Any, uses_pydantic: bool = False) -> None:
         self.name = getattr(model, "__name__", None) or str(model)
-        self.classes: List[type] = []
+        self.classes: list[type] = []
         self._type = model
         self._uses_pydantic = uses_pydantic
         self._collect(model)
@@ -143,7 +142,7 @@ class ModelAdapter:
         return value if type(value) is self._type else self.from_plain(value)
 
 
-def fields_of(value: Any) -> Optional[Mapping[str, Any]]:
+def fields_of(value: Any) -> Mapping[str, Any] | None:
     """Return the fields of a mapping or of a serialized model instance, or None for another value."""
     value, _ = serialized(value)
     return value if isinstance(value, Mapping) else None

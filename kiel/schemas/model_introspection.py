@@ -1,7 +1,5 @@
 """Inspects the application's model classes: their fields, their annotations and the serialized form of an instance."""
 
-from __future__ import annotations
-
 import collections.abc
 import dataclasses
 import datetime
@@ -10,7 +8,8 @@ import functools
 import itertools
 import sys
 import typing
-from typing import Any, Dict, FrozenSet, Iterable, Iterator, List, Mapping, Optional, Tuple
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
 
 # Serialization drops the classes of nested instances, which select union branches. So a serialized value is passed on
 # with its source: the object that it was made from, or None if that is unknown. OWN marks a value that needs no source.
@@ -28,13 +27,13 @@ class Layout:
 
     library: str
     record_name: str
-    attributes: Dict[str, str]
+    attributes: dict[str, str]
     # Fields that the library writes but does not read: pydantic's computed fields and msgspec's tag
-    derived: FrozenSet[str]
+    derived: frozenset[str]
     # Fields whose default is None
-    optional: FrozenSet[str]
+    optional: frozenset[str]
     # Fields that the application serializes with its own function
-    custom: FrozenSet[str] = frozenset()
+    custom: frozenset[str] = frozenset()
     # A pydantic RootModel is serialized as its only field.
     is_root: bool = False
 
@@ -50,12 +49,12 @@ def _record_name(kind: Any) -> str:
     return vars(kind).get("__avro_name__") or kind.__name__
 
 
-def _pydantic_fields(kind: type) -> Optional[Dict[str, Any]]:
+def _pydantic_fields(kind: type) -> dict[str, Any] | None:
     return getattr(kind, "model_fields", None) or getattr(kind, "__pydantic_fields__", None)
 
 
 @functools.lru_cache(maxsize=1024)
-def layout_of(kind: Any) -> Optional[Layout]:
+def layout_of(kind: Any) -> Layout | None:
     """Return the Layout of a model class, or None for another class."""
     if hasattr(kind, "__pydantic_decorators__"):
         return _pydantic_layout(kind)
@@ -105,7 +104,7 @@ def is_root_model(kind: object) -> bool:
     return getattr(kind, "__pydantic_root_model__", False) is True
 
 
-def serialized(value: Any, source: Any = OWN) -> Tuple[Any, Any]:
+def serialized(value: Any, source: Any = OWN) -> tuple[Any, Any]:
     """Return a model instance as its library serializes it, with its source. Other values are unchanged."""
     kind: Any = type(value)
     layout = layout_of(kind)
@@ -128,7 +127,7 @@ def _without_root(source: Any) -> Any:
     return _without_root(source.root) if (layout_of(kind) or _NO_MODEL).is_root else source
 
 
-def source_name(source: Any) -> Optional[str]:
+def source_name(source: Any) -> str | None:
     """Return the record name for a serialized dict: "" if it is unknown, and None if the source is a plain dict."""
     source = _without_root(source)
     kind: Any = type(source)
@@ -141,12 +140,12 @@ def source_name(source: Any) -> Optional[str]:
     return getattr(source, "name", "") if isinstance(source, dict) else ""
 
 
-def derived_fields(source: Any) -> FrozenSet[str]:
+def derived_fields(source: Any) -> frozenset[str]:
     kind: Any = type(_without_root(source))
     return (layout_of(kind) or _NO_MODEL).derived
 
 
-def field_with_source(value: Any, key: Any, parent: Any) -> Tuple[Any, Any]:
+def field_with_source(value: Any, key: Any, parent: Any) -> tuple[Any, Any]:
     """Return a value of a serialized dict with its own source. `parent` is the source of the dict."""
     kind: Any = type(parent)
     layout = layout_of(kind) or _NO_MODEL
@@ -188,7 +187,7 @@ def child_of(value: Any, step: Any) -> Any:
 
 
 @functools.lru_cache(maxsize=1024)
-def annotations_of(kind: type) -> Dict[str, Any]:
+def annotations_of(kind: type) -> dict[str, Any]:
     """Return the annotations of a model class, under every name that a field has in serialized data."""
     fields = _pydantic_fields(kind)
     if fields is None:
@@ -210,22 +209,22 @@ class Hint:
     """
 
     def __init__(self, *annotations: Any) -> None:
-        self.options: Tuple[Any, ...] = tuple(each for annotation in annotations for each in _members(annotation))
+        self.options: tuple[Any, ...] = tuple(each for annotation in annotations for each in _members(annotation))
         kinds = [typing.get_origin(each) or each for each in self.options]
-        self.classes: List[Any] = [each for each in kinds if isinstance(each, type) and layout_of(each)]
+        self.classes: list[Any] = [each for each in kinds if isinstance(each, type) and layout_of(each)]
         self.accepts_dict = any(each in (Any, object) or _is_mapping(each) for each in kinds)
 
     def is_only(self, kind: type) -> bool:
         return bool(self.options) and all(each is kind for each in self.options)
 
-    def classes_named(self, name: str) -> List[type]:
+    def classes_named(self, name: str) -> list[type]:
         """Return the classes for a record: those with its full name, or else those with its short name."""
         exact = [each for each in self.classes if _record_name(each) == name]
         return exact or [each for each in self.classes if _record_name(each) == name.rpartition(".")[2]]
 
     def elements(self, is_map: bool) -> Hint:
         """Return the Hint for the values of a map or the items of an array."""
-        found: List[Any] = []
+        found: list[Any] = []
         for option in self.options:
             origin = typing.get_origin(option)
             arguments = typing.get_args(option)
@@ -244,7 +243,7 @@ class Hint:
         return any(len(set(each)) == len(each) for each in literals)
 
 
-def field_hint(kind: Optional[type], name: str) -> Hint:
+def field_hint(kind: type | None, name: str) -> Hint:
     """Return the Hint for a field of a model class. `kind` is None if the class is unknown."""
     annotations = {} if kind is None else annotations_of(kind)
     return Hint(annotations[name]) if name in annotations else Hint()

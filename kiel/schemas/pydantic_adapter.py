@@ -1,18 +1,17 @@
 """Converts pydantic models, without losing computed fields, decimal digits or binary data."""
 
-from __future__ import annotations
-
 import base64
 import decimal
 import functools
 import json
-from typing import Any, Dict, FrozenSet, Iterator, List, Mapping, Tuple
+from collections.abc import Iterator, Mapping
+from typing import Any
 
 from kiel import libraries
 from kiel.schemas import exact_json
 from kiel.schemas.model_introspection import Hint, annotations_of, child_of, field_hint, is_root_model, layout_of
 
-Path = Tuple[Any, ...]
+Path = tuple[Any, ...]
 
 _COLLECTIONS = list, tuple, set, frozenset
 
@@ -20,7 +19,7 @@ _COLLECTIONS = list, tuple, set, frozenset
 class PydanticAdapter:
     """The conversions for one type. `classes` are the model classes that it contains."""
 
-    def __init__(self, model: Any, classes: List[type]) -> None:
+    def __init__(self, model: Any, classes: list[type]) -> None:
         with libraries.required("pydantic"):
             from pydantic import TypeAdapter
             from pydantic_core import to_jsonable_python
@@ -64,7 +63,7 @@ class PydanticAdapter:
         if not found:
             return self.to_json(value)
         dumped = self._serializer.to_python(value, **self._options)
-        is_default: Dict[Path, bool] = {}
+        is_default: dict[Path, bool] = {}
         replaced = []
         for names, keys in found:
             data = functools.reduce(child_of, keys, dumped)
@@ -86,7 +85,7 @@ class PydanticAdapter:
     def _dump(self, value: Any, **selection: Any) -> Any:
         return json.loads(self._serializer.to_json(value, **selection, **self._options))
 
-    def _json_path(self, keys: Path) -> List[Any]:
+    def _json_path(self, keys: Path) -> list[Any]:
         return [each if type(each) in (int, str) else next(iter(self.to_jsonable({each: 0}))) for each in keys]
 
     def _has_default_form(self, value: Any, names: Path, keys: Path, data: Any) -> bool:
@@ -112,7 +111,7 @@ def _config(kind: type) -> Mapping[str, Any]:
     return getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
 
 
-def _computed(kind: type) -> FrozenSet[str]:
+def _computed(kind: type) -> frozenset[str]:
     layout = layout_of(kind)
     return layout.derived if layout and layout.library == "pydantic" else frozenset()
 
@@ -143,7 +142,7 @@ def _holds_bytes(value: Any) -> bool:
     return any(map(_holds_bytes, value)) if isinstance(value, _COLLECTIONS) else isinstance(value, (bytes, bytearray))
 
 
-def _binary_fields(value: Any, names: Path, keys: Path) -> Iterator[Tuple[Path, Path]]:
+def _binary_fields(value: Any, names: Path, keys: Path) -> Iterator[tuple[Path, Path]]:
     """Yield the path of each field that holds bytes, as attribute names and as serialized names."""
     kind: type = type(value)
     layout = layout_of(kind)
@@ -162,9 +161,9 @@ def _binary_fields(value: Any, names: Path, keys: Path) -> Iterator[Tuple[Path, 
             yield from _binary_fields(each, (*names, step), (*keys, step))
 
 
-def _tree(paths: List[Path]) -> Dict[Any, Any]:
+def _tree(paths: list[Path]) -> dict[Any, Any]:
     """Return paths in the form of pydantic's `include` and `exclude` arguments."""
-    root: Dict[Any, Any] = {}
+    root: dict[Any, Any] = {}
     for path in paths:
         functools.reduce(lambda node, step: node.setdefault(step, {}), path[:-1], root)[path[-1]] = True
     return root

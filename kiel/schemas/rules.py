@@ -1,8 +1,7 @@
 """Confluent's data contract rules. kiel applies none, so it refuses or reports the ones that it finds."""
 
-from __future__ import annotations
-
-from typing import Any, Callable, Dict, Iterable, NamedTuple, Tuple
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple
 
 from kiel import escaping
 from kiel.exc import SchemaError
@@ -27,7 +26,7 @@ class Rule(NamedTuple):
         return f"{self.name!r} ({self.kind})"
 
 
-def enabled_rules(*responses: Dict[str, Any]) -> Tuple[Rule, ...]:
+def enabled_rules(*responses: dict[str, Any]) -> tuple[Rule, ...]:
     """Return the enabled rules in the registry's responses, without duplicates."""
     rule_sets = [each.get("ruleSet") or {} for each in responses]
     groups = [each.get(name) or () for each in rule_sets for name in ("domainRules", "encodingRules", "migrationRules")]

@@ -1,6 +1,6 @@
 """What the components of a share consumer use of it. Only type checkers read this module."""
 
-from typing import List, Protocol
+from typing import Protocol
 
 from tornado.platform.asyncio import BaseAsyncIOLoop
 
@@ -16,4 +16,4 @@ class ShareConsumer(AnyConsumer, Protocol):
     @property
     def loop(self) -> BaseAsyncIOLoop: ...
     @property
-    def subscribed(self) -> List[str]: ...
+    def subscribed(self) -> list[str]: ...

@@ -1,8 +1,7 @@
 """Reads the number of deliveries after which the broker drops a record. No share group response reports it."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Callable, Union
+from collections.abc import Callable
+from typing import Any
 
 from tornado import gen
 
@@ -11,10 +10,8 @@ from kiel.exc import KielError
 from kiel.protocol import errors
 from kiel.protocol.describe_configs import DescribeConfigsResponse, all_configs_request
 from kiel.share.session_handler import is_retriable_error
-
-if TYPE_CHECKING:
-    from kiel.background_tasks import BackgroundTasks
-    from kiel.share.consumer_interface import ShareConsumer
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.share.consumer_interface import ShareConsumer
 
 log = escaping.logger(__name__)
 
@@ -32,7 +29,7 @@ BROKER_CONFIG = "group.share.delivery.count.limit"
 WINDOW_CONFIG = "share.partition.max.record.locks"
 
 
-def read_limit(response: DescribeConfigsResponse) -> Union[int, KielError, None]:
+def read_limit(response: DescribeConfigsResponse) -> int | KielError | None:
     """Return the limit in a DescribeConfigs response, its error, or None if it has no limit."""
     for result in response.results:
         if result.error_code:
@@ -88,7 +85,7 @@ class DeliveryLimit:
             pause = self._tasks.backoff(failures - 1) if failures else client.metadata_max_age_ms / 1000.0
             yield self._tasks.sleep_unless_closing(pause)
 
-    def _become_ready(self, result: Union[int, Exception, None]) -> None:
+    def _become_ready(self, result: int | Exception | None) -> None:
         if not isinstance(result, int):
             text = "share group %s: cannot read %s; assuming %d: %s"
             log.info(text, self._client.group_name, GROUP_CONFIG, self.value, result or "the broker does not report it")

@@ -1,9 +1,7 @@
 """Decides how many records each leader's share fetch requests, and how long it may wait at the broker."""
 
-from __future__ import annotations
-
 import math
-from typing import Iterable
+from collections.abc import Iterable
 
 from kiel.share.session_handler import ShareSessionHandler
 

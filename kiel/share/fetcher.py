@@ -4,12 +4,14 @@ Every fetch counts as a delivery attempt, so nothing is prefetched: the fetches 
 than the receiver could take when they were sent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import math
-from typing import TYPE_CHECKING, Any, Callable, Counter, Dict, FrozenSet, List, Optional, Protocol, Set, Tuple, Union
+from collections import Counter
+from collections.abc import Callable
+from typing import Any, Protocol
+
+lazy from _typeshed import MaybeNone
 
 from kiel import clock, escaping, futures
 from kiel.coordination.error_pacing import ErrorPacing
@@ -22,12 +24,8 @@ from kiel.share.record_decoder import RecordSlice, ShareRecordDecoder
 from kiel.share.session import ShareSession
 from kiel.share.session_handler import ShareSessionHandler
 from kiel.type_aliases import TP
-
-if TYPE_CHECKING:
-    from _typeshed import MaybeNone
-
-    from kiel.background_tasks import BackgroundTasks
-    from kiel.share.consumer_interface import ShareConsumer
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.share.consumer_interface import ShareConsumer
 
 log = escaping.logger(__name__)
 
@@ -51,10 +49,10 @@ class Receiver(Protocol):
     def demand(self) -> int:
         """Return the number of records that it can take now."""
 
-    def held(self) -> Set[TP]:
+    def held(self) -> set[TP]:
         """Return the partitions with a deserializer outage, which are not fetched."""
 
-    def receive(self, slices: List[RecordSlice]) -> None:
+    def receive(self, slices: list[RecordSlice]) -> None:
         """Take responsibility for acknowledging these records, and check for errors. The list may be empty."""
 
 
@@ -66,38 +64,38 @@ class ShareFetcher:
         self.client = client
         self.tasks = tasks
         self.member_id = ""
-        self.links: Dict[int, ShareSessionHandler] = {}
+        self.links: dict[int, ShareSessionHandler] = {}
         self.outcomes = dict.fromkeys([*OUTCOMES.values(), FAILED], 0)
-        self.consumed: Dict[TP, Dict[str, int]] = collections.defaultdict(lambda: dict(records=0, bytes=0, fetches=0))
+        self.consumed: dict[TP, dict[str, int]] = collections.defaultdict(lambda: dict(records=0, bytes=0, fetches=0))
         self.has_fetched = False
-        self.started: Set[SharePartition] = set()  # the assigned partitions for which a fetch has succeeded
+        self.started: set[SharePartition] = set()  # the assigned partitions for which a fetch has succeeded
         self.last_report: Any = ()  # a new 1-tuple for each reported error
         self._start_until = -math.inf
         self.limit = DeliveryLimit(client, tasks, self.wake)
         # {topic: (fetched bytes, acquired bytes)}
-        self._samples: Dict[str, Tuple[int, int]] = {}
+        self._samples: dict[str, tuple[int, int]] = {}
         self._log_once = LogOnce(log)
         # {partition: reason} for the failed acknowledgements: those not yet reported, and those of each pending flush
-        self._unreported: Dict[TP, str] = {}
-        self._flushes: Dict[object, Dict[TP, str]] = {}
-        self._assigned: FrozenSet[SharePartition] = frozenset()
-        self._held: Set[TP] = set()
-        self._retry_at: Dict[TP, float] = {}
+        self._unreported: dict[TP, str] = {}
+        self._flushes: dict[object, dict[TP, str]] = {}
+        self._assigned: frozenset[SharePartition] = frozenset()
+        self._held: set[TP] = set()
+        self._retry_at: dict[TP, float] = {}
         self._failures: Counter[TP] = collections.Counter()
         self._errors = ErrorPacing()
         self._warnings = LogOnce(log, INTERVAL_SECONDS)
         self._changed = futures.Bell()
-        self.fatal_error: Optional[Exception] = None
+        self.fatal_error: Exception | None = None
         self._alarm = clock.Alarm(lambda: client.loop, self.dispatch)
         self._route_at = math.inf
-        self._scheduled: Optional[asyncio.Handle] = None
+        self._scheduled: asyncio.Handle | None = None
         # The caller that sets this calls dispatch() next, so wake() has nothing to schedule.
         self.is_dispatch_next = False
         self._is_closing = False
 
     # -- routing
 
-    def assign(self, assigned: FrozenSet[SharePartition]) -> None:
+    def assign(self, assigned: frozenset[SharePartition]) -> None:
         """Fetch from these partitions. Records of revoked ones stay locked, and can still be acknowledged."""
         self._assigned = assigned
         self.started &= assigned
@@ -119,7 +117,7 @@ class ShareFetcher:
     def _route(self, now: float) -> None:
         cluster = self.client.cluster
         self._retry_at = {tp: due for tp, due in self._retry_at.items() if due > now}
-        by_leader: Dict[Union[int, MaybeNone], Set[SharePartition]] = collections.defaultdict(set)
+        by_leader: dict[int | MaybeNone, set[SharePartition]] = collections.defaultdict(set)
         for tp in self._assigned:
             if tp[:2] not in self._retry_at and tp[:2] not in self._held:
                 by_leader[cluster.leader(*tp[:2])].add(tp)
@@ -192,7 +190,7 @@ class ShareFetcher:
         elif link.session.is_open and not (link.locks or self._is_needed(link)):
             link.close_session()
 
-    def _fetch(self, idle: List[Tuple[ShareSessionHandler, Acks]], now: float) -> None:
+    def _fetch(self, idle: list[tuple[ShareSessionHandler, Acks]], now: float) -> None:
         """Divide the demand among the idle leaders, starting with the one that has waited longest."""
         demand = self.receiver.demand() if self.may_fetch and self.limit.is_ready else 0
         plan = FetchPlan(demand, self.links.values(), self.client.max_wait_time, now)
@@ -239,16 +237,16 @@ class ShareFetcher:
 
     # -- results
 
-    def fetch_answered(self, partitions: FrozenSet[SharePartition], failed: Set[SharePartition]) -> None:
+    def fetch_answered(self, partitions: frozenset[SharePartition], failed: set[SharePartition]) -> None:
         """A response omits the partitions that have neither records nor an error."""
         if len(self.started) < len(self._assigned):
             self.started |= (partitions - failed) & self._assigned
         for tp in partitions - failed if self._failures else ():
             self._failures.pop(tp[:2], None)
 
-    def receive(self, decoders: List[ShareRecordDecoder]) -> None:
+    def receive(self, decoders: list[ShareRecordDecoder]) -> None:
         """A link has finished its request."""
-        slices: List[RecordSlice] = []
+        slices: list[RecordSlice] = []
         for decoder in decoders:
             self._check_overfetch(decoder)
             if decoder.error is not None:
@@ -347,7 +345,7 @@ class ShareFetcher:
         """Whether ``take_error`` may return one."""
         return self.fatal_error is not None or self._errors.error is not None
 
-    def take_error(self) -> Optional[Exception]:
+    def take_error(self) -> Exception | None:
         return self.fatal_error or self._errors.take(clock.now())
 
     def renewal_refused(self, error: Exception) -> None:
@@ -362,9 +360,9 @@ class ShareFetcher:
 
     # -- the application
 
-    def locks(self) -> Dict[str, Dict[int, Dict[str, Any]]]:
+    def locks(self) -> dict[str, dict[int, dict[str, Any]]]:
         """Return {topic: {partition: {"records", "oldest_offset", "oldest_ms"}}} for unacknowledged records."""
-        found: Dict[str, Dict[int, Dict[str, Any]]] = {}
+        found: dict[str, dict[int, dict[str, Any]]] = {}
         held = [each for link in self.links.values() for each in link.locks.acquisitions() if HELD in each.states]
         for each in sorted(held, key=lambda each: (each.since, each.first)):
             offset = each.first + each.states.index(HELD)
@@ -382,7 +380,7 @@ class ShareFetcher:
         """Wait until the receiver has the results of the fetches in flight."""
         await self._until(lambda: not self.is_acquiring, deadline)
 
-    async def flush(self, deadline: float) -> Optional[Dict[TP, str]]:
+    async def flush(self, deadline: float) -> dict[TP, str] | None:
         """Wait for the acknowledgements made so far. Return {partition: reason} of failures, or None on a timeout."""
         pending = [each for link in self.links.values() for each in link.locks.pending]
         key = object()

@@ -1,8 +1,6 @@
 """Share group membership: the heartbeats of the consumer protocol, without exclusive ownership."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Callable, FrozenSet
+from collections.abc import Callable
 
 from kiel.coordination.members.broker_member import subscribed_topics
 from kiel.coordination.members.heartbeat_member import HeartbeatMember
@@ -15,12 +13,10 @@ from kiel.share import unassigned_topics
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.lock_tracker import SharePartition
 from kiel.type_aliases import TP
-
-if TYPE_CHECKING:
-    from kiel.connection import Connection
-    from kiel.coordination.subscription import Subscription
-    from kiel.groups.actions import SendGroupHeartbeat
-    from kiel.protocol.schema import Response
+lazy from kiel.connection import Connection
+lazy from kiel.coordination.subscription import Subscription
+lazy from kiel.groups.actions import SendGroupHeartbeat
+lazy from kiel.protocol.schema import Response
 
 # Kafka's default. The broker does not report the group's session timeout.
 SESSION_SECONDS = 45.0
@@ -47,7 +43,7 @@ class ShareMember(HeartbeatMember):
     """``topic_ids`` are those in the latest assignment."""
 
     group_protocol = "share"
-    topic_ids: FrozenSet[bytes] = frozenset()
+    topic_ids: frozenset[bytes] = frozenset()
 
     def start(self) -> None:
         super().start()
@@ -83,7 +79,7 @@ class ShareContext:
         self.rebalances = 0
         self._fetcher = fetcher
         self._on_absence = on_absence
-        self.assigned: FrozenSet[TP] = frozenset()
+        self.assigned: frozenset[TP] = frozenset()
         self._was_in_doubt = False
         settings = Settings(
             group=self.name,
@@ -111,18 +107,18 @@ class ShareContext:
             elif not (error.retriable or isinstance(error, UnknownTopicError)):
                 self._fetcher.report(error)
 
-    def adopt(self, added: FrozenSet[TP]) -> None:
+    def adopt(self, added: frozenset[TP]) -> None:
         self.rebalances += 1
         self._assign(self.assigned | added)
 
-    def lose(self, lost: FrozenSet[TP]) -> None:
+    def lose(self, lost: frozenset[TP]) -> None:
         self._assign(self.assigned - lost)
 
-    def give_up(self, revoked: FrozenSet[TP], done: Callable[[], None]) -> None:
+    def give_up(self, revoked: frozenset[TP], done: Callable[[], None]) -> None:
         self.lose(revoked)
         done()
 
-    def _assign(self, assigned: FrozenSet[TP]) -> None:
+    def _assign(self, assigned: frozenset[TP]) -> None:
         self.assigned = assigned
         self._was_in_doubt = self.member.machine.is_in_doubt
         ids = self.client.cluster.topic_ids

@@ -1,10 +1,9 @@
 """Extracts the acquired records from a ShareFetch response, which holds whole record batches."""
 
-from __future__ import annotations
-
 import struct
+from collections.abc import Iterator
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Iterator, List, NamedTuple, Optional, Tuple, Union
+from typing import Any, NamedTuple
 
 from kiel.consuming.decoding_errors import INTERRUPTS, UNREADABLE, decoding_error
 from kiel.consuming.partition import TIMESTAMP_TYPES
@@ -12,9 +11,7 @@ from kiel.exc import RecordError
 from kiel.protocol import records
 from kiel.protocol.records.pure import Columns
 from kiel.share.lock_tracker import GAP, RELEASE, Acquisition
-
-if TYPE_CHECKING:
-    from kiel.protocol.primitives import Span
+lazy from kiel.protocol.primitives import Span
 
 # Small batches are decoded together, up to this decompressed size.
 RUN_BYTES = 256 * 1024
@@ -34,9 +31,9 @@ class ShareRecord(NamedTuple):
     offset: int
     timestamp: int
     timestamp_type: str
-    key: Optional[bytes]
+    key: bytes | None
     value: Any
-    headers: List[Tuple[str, Optional[bytes]]]
+    headers: list[tuple[str, bytes | None]]
     delivery_count: int
 
 
@@ -45,13 +42,13 @@ class RecordSlice:
 
     __slots__ = "acquisition", "columns", "timestamp_type", "start", "values", "keys"
 
-    def __init__(self, acquisition: Acquisition, columns: Columns, timestamp_type: str, start: int, values: List[Any]):
+    def __init__(self, acquisition: Acquisition, columns: Columns, timestamp_type: str, start: int, values: list[Any]):
         self.acquisition = acquisition
         self.columns = columns
         self.timestamp_type = timestamp_type
         self.start = start
         self.values = values
-        self.keys: List[Any] = []  # only if they are deserialized
+        self.keys: list[Any] = []  # only if they are deserialized
 
     def __len__(self) -> int:
         return len(self.values)
@@ -111,7 +108,7 @@ class ShareRecordDecoder:
     ``acquired_size`` an estimate of the acquired records' part in it.
     """
 
-    def __init__(self, span: Span, acquisitions: List[Acquisition], max_decompressed_bytes: int) -> None:
+    def __init__(self, span: Span, acquisitions: list[Acquisition], max_decompressed_bytes: int) -> None:
         self._span = span
         self._limit = max_decompressed_bytes
         self._remaining = acquisitions[::-1]  # the next one is last
@@ -120,8 +117,8 @@ class ShareRecordDecoder:
         self.acquired_size = self.size
         self._offset = acquisitions[0].first
         self._end = acquisitions[-1].last + 1
-        self.slices: List[RecordSlice] = []
-        self.error: Optional[RecordError] = None
+        self.slices: list[RecordSlice] = []
+        self.error: RecordError | None = None
 
     def steps(self) -> Iterator[None]:
         span = self._span
@@ -150,7 +147,7 @@ class ShareRecordDecoder:
         except BaseException as cause:
             self._fail(cause, self._end)
 
-    def _read(self, batch: Union[records.Batch, records.MessageSet]) -> Iterator[None]:
+    def _read(self, batch: records.Batch | records.MessageSet) -> Iterator[None]:
         try:
             for columns in batch.columns(max_decompressed_bytes=self._limit):
                 if columns is not None:
@@ -179,7 +176,7 @@ class ShareRecordDecoder:
             self.slices.append(RecordSlice(acquisition, columns, timestamp_type, start, columns.values[start:stop]))
             self._advance(max(last, self._offset) + 1, None)
 
-    def _advance(self, end: int, kind: Optional[int]) -> None:
+    def _advance(self, end: int, kind: int | None) -> None:
         """Move to the first acquired offset from `end` on, and acknowledge those on the way as `kind`."""
         while self._remaining and self._offset < end:
             acquisition = self._remaining[-1]

@@ -1,8 +1,6 @@
 """Builds the requests of one broker's share session. There is no I/O and no clock here."""
 
-from __future__ import annotations
-
-from typing import Callable, Dict, FrozenSet, Iterable, List
+from collections.abc import Callable, Iterable
 
 from kiel.protocol.share_acknowledge import (
     AcknowledgementBatch,
@@ -40,18 +38,18 @@ class ShareSession:
 
     def reset(self) -> None:
         self.epoch = OPEN_EPOCH
-        self.partitions: FrozenSet[SharePartition] = frozenset()
+        self.partitions: frozenset[SharePartition] = frozenset()
 
     @property
     def is_open(self) -> bool:
         return self.epoch != OPEN_EPOCH
 
-    def can_piggyback(self, acks: Acks, assigned: FrozenSet[SharePartition]) -> bool:
+    def can_piggyback(self, acks: Acks, assigned: frozenset[SharePartition]) -> bool:
         """Whether a fetch may carry these. Naming a revoked partition would add it to the session again."""
         return not acks or (self.is_open and assigned.issuperset(acks) and not _has_renewal(acks))
 
     def fetch(
-        self, assigned: FrozenSet[SharePartition], acks: Acks, count: int, wait: float, max_bytes: int
+        self, assigned: frozenset[SharePartition], acks: Acks, count: int, wait: float, max_bytes: int
     ) -> ShareFetchRequest:
         """Return a request that waits `wait` seconds to acquire up to `count` records."""
         before = self.partitions
@@ -112,15 +110,15 @@ def _has_renewal(acks: Acks) -> bool:
     return False
 
 
-def _by_topic_id(tps: Iterable[SharePartition]) -> Dict[bytes, List[SharePartition]]:
-    grouped: Dict[bytes, List[SharePartition]] = {}
+def _by_topic_id(tps: Iterable[SharePartition]) -> dict[bytes, list[SharePartition]]:
+    grouped: dict[bytes, list[SharePartition]] = {}
     for tp in tps:
         grouped.setdefault(tp.topic_id, []).append(tp)
     return grouped
 
 
-def _topics(acks: Acks) -> List[AcknowledgeTopic]:
-    topics: Dict[bytes, AcknowledgeTopic] = {}
+def _topics(acks: Acks) -> list[AcknowledgeTopic]:
+    topics: dict[bytes, AcknowledgeTopic] = {}
     for (_topic, partition, topic_id), ranges in acks.items():
         batches = []
         for first, last, kind, _ in ranges:

@@ -1,13 +1,13 @@
 """Exchanges share session requests with one broker, one at a time on a dedicated connection."""
 
-from __future__ import annotations
-
 import contextvars
 import functools
 import math
-from typing import TYPE_CHECKING, Any, Dict, FrozenSet, Iterator, List, Optional, Union
+from collections.abc import Iterator
+from typing import Any
 
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel import clock, futures
 from kiel.connection.pending_requests import MAX_THROTTLE_SECONDS
@@ -17,18 +17,14 @@ from kiel.protocol import errors
 from kiel.share.lock_tracker import AckRange, Acks, LockTracker, SharePartition
 from kiel.share.record_decoder import ShareRecordDecoder
 from kiel.share.session import ShareSession
+lazy from kiel.connection import Connection
+lazy from kiel.protocol.schema import Request
+lazy from kiel.protocol.share_acknowledge import ShareAcknowledgePartitionData, ShareAcknowledgeResponse
+lazy from kiel.protocol.share_fetch import ShareFetchPartitionData, ShareFetchResponse
+lazy from kiel.share.fetcher import ShareFetcher
 
-if TYPE_CHECKING:
-    from tornado.concurrent import Future
-
-    from kiel.connection import Connection
-    from kiel.protocol.schema import Request
-    from kiel.protocol.share_acknowledge import ShareAcknowledgePartitionData, ShareAcknowledgeResponse
-    from kiel.protocol.share_fetch import ShareFetchPartitionData, ShareFetchResponse
-    from kiel.share.fetcher import ShareFetcher
-
-    ShareResponse = Union[ShareFetchResponse, ShareAcknowledgeResponse]
-    PartitionData = Union[ShareFetchPartitionData, ShareAcknowledgePartitionData]
+type ShareResponse = ShareFetchResponse | ShareAcknowledgeResponse
+type PartitionData = ShareFetchPartitionData | ShareAcknowledgePartitionData
 
 LANE = "share"
 
@@ -53,7 +49,7 @@ class ShareSessionHandler:
         self._broker_id = broker_id
         self.session = session
         self.locks = locks
-        self.assigned: FrozenSet[SharePartition] = frozenset()
+        self.assigned: frozenset[SharePartition] = frozenset()
         self.is_busy = False
         self.had_records = False
         self.is_drained = False
@@ -65,10 +61,10 @@ class ShareSessionHandler:
         self.fetched_at = self.not_before
         self.sent_at = self.not_before
         self._quiet_since = clock.now()
-        self.connection: Optional[Connection] = None
-        self._unanswered: Optional[Request] = None
+        self.connection: Connection | None = None
+        self._unanswered: Request | None = None
         self._acks: Acks = {}
-        self._decoders: List[ShareRecordDecoder] = []
+        self._decoders: list[ShareRecordDecoder] = []
 
     def connect(self) -> None:
         self.is_busy = True
@@ -96,7 +92,7 @@ class ShareSessionHandler:
     # -- requests
 
     def fetch(
-        self, acks: Acks, count: int, wait: float, idle_interval: float, only: FrozenSet[SharePartition] = frozenset()
+        self, acks: Acks, count: int, wait: float, idle_interval: float, only: frozenset[SharePartition] = frozenset()
     ) -> None:
         """Acquire up to `count` records. If there are none, the next fetch follows after at least `idle_interval`."""
         self.requested = count
@@ -125,7 +121,7 @@ class ShareSessionHandler:
         sending = self._client.send({self._broker_id: request}, timeout_ms, LANE)
         self._fetcher.tasks.when_ended(sending, functools.partial(self._sent, request))
 
-    def _sent(self, request: Request, sending: Future[Dict[int, Optional[KielError]]]) -> None:
+    def _sent(self, request: Request, sending: Future[dict[int, KielError | None]]) -> None:
         """If `read` has delivered the response, the application may already have caused the next request."""
         error = sending.exception() or sending.result()[self._broker_id]
         if error is not None:
@@ -176,7 +172,7 @@ class ShareSessionHandler:
 
     # -- responses
 
-    def read(self, response: ShareResponse) -> Optional[KielError]:
+    def read(self, response: ShareResponse) -> KielError | None:
         """Apply a ShareFetch or ShareAcknowledge response. Return the error if the whole request failed."""
         if response.error_code:
             return self._error(response.error_code, response.error_message)
@@ -184,7 +180,7 @@ class ShareSessionHandler:
             self.locks.lock_seconds = response.acquisition_lock_timeout_ms / 1000.0
         # These may belong to a deleted topic, which the metadata no longer names.
         acknowledged = {tp.topic_id: tp.topic for tp in self._acks}
-        results: Dict[SharePartition, PartitionData] = {}
+        results: dict[SharePartition, PartitionData] = {}
         for topic in response.responses:
             name = acknowledged.get(topic.topic_id) or self._client.cluster.topic_names.get(topic.topic_id)
             for each in topic.partitions if name else ():
@@ -227,8 +223,8 @@ class ShareSessionHandler:
     def _acknowledgement_failed(
         self,
         tp: SharePartition,
-        ranges: List[AckRange],
-        result: Optional[PartitionData],
+        ranges: list[AckRange],
+        result: PartitionData | None,
         is_fetch: bool,
         response: ShareResponse,
     ) -> None:
@@ -294,7 +290,7 @@ class ShareSessionHandler:
         self.not_before = clock.now() + self._fetcher.tasks.backoff(self._failures)
         self._failures += 1
 
-    def _error(self, code: int, message: Optional[str], tp: Optional[SharePartition] = None) -> BrokerError:
+    def _error(self, code: int, message: str | None, tp: SharePartition | None = None) -> BrokerError:
         about = "broker %d" % self._broker_id if tp is None else "%s[%d]" % tp[:2]
         return errors.exception(code, "share group %s, %s" % (self._client.group_name, about), message)
 

@@ -3,10 +3,8 @@
 The coordinator assigns a topic only after it has stored the topic's share state. If that fails, it returns no error.
 """
 
-from __future__ import annotations
-
 import math
-from typing import TYPE_CHECKING, Any, Dict, List
+from typing import Any
 
 from tornado import gen
 
@@ -15,9 +13,7 @@ from kiel.cluster.remedies import SHARE_STATE
 from kiel.coordination.offsets import LANE
 from kiel.exc import KielError
 from kiel.protocol.share_group_describe import ShareGroupDescribeRequest
-
-if TYPE_CHECKING:
-    from kiel.share.member import ShareContext
+lazy from kiel.share.member import ShareContext
 
 log = escaping.logger(__name__)
 
@@ -31,7 +27,7 @@ WARNING_SECONDS = 20.0
 def watch(group: ShareContext) -> Any:
     """Run until the consumer closes. A member with partitions of all its topics sends no request."""
     # {topic that this member lacks: when to describe the group}
-    due: Dict[str, float] = {}
+    due: dict[str, float] = {}
     while not group.client.closing:
         now = clock.now()
         due = {topic: due.get(topic, now + WARNING_SECONDS) for topic in _lacking(group)}
@@ -42,7 +38,7 @@ def watch(group: ShareContext) -> Any:
         yield group.tasks.sleep_unless_closing(CHECK_SECONDS)
 
 
-def _lacking(group: ShareContext) -> List[str]:
+def _lacking(group: ShareContext) -> list[str]:
     """Return the existing, subscribed topics of which this member has no partition, while it is in the group."""
     if not group.member.is_assigned or group.member.coordinator_id is None:
         return []
@@ -51,7 +47,7 @@ def _lacking(group: ShareContext) -> List[str]:
 
 
 @gen.coroutine
-def _check(group: ShareContext, topics: List[str]) -> Any:
+def _check(group: ShareContext, topics: list[str]) -> Any:
     """Warn about those of `topics` that no other member has either. Return whether the group could be described."""
     # The coordinator does not assign a deleted topic either.
     yield group.client.cluster.heal()

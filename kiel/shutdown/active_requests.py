@@ -1,14 +1,13 @@
 """Tracks an HTTP server's in-flight requests for graceful shutdown."""
 
+from collections.abc import Collection, Generator
+from typing import Any
+
 from tornado import gen
+lazy from tornado.concurrent import Future
+lazy from tornado.httpserver import HTTPServer
 
 from kiel import clock
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Generator, List, Optional  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-    from tornado.httpserver import HTTPServer  # noqa: F401
 
 POLL_SECONDS = 0.05
 
@@ -16,7 +15,7 @@ POLL_SECONDS = 0.05
 IDLE_POLLS = 4
 
 
-class ActiveRequests(object):
+class ActiveRequests:
     """A server's in-flight requests; ``len()`` counts them.
 
     Tornado has no API for this. An idle connection is waiting for the end of the next request's headers, which is the
@@ -24,24 +23,20 @@ class ActiveRequests(object):
     without them, every connection counts as busy until the deadline.
     """
 
-    def __init__(self, server):
-        # type: (HTTPServer) -> None
+    def __init__(self, server: HTTPServer) -> None:
         self._server = server
 
     @property
-    def _connections(self):
-        # type: () -> Optional[Collection[Any]]
+    def _connections(self) -> Collection[Any] | None:
         """The open connections, or None if this version of Tornado does not expose them."""
         return getattr(self._server, "_connections", None)
 
-    def __len__(self):
-        # type: () -> int
+    def __len__(self) -> int:
         streams = [getattr(each, "stream", None) for each in self._connections or ()]
         return sum(getattr(each, "_read_regex", None) is None for each in streams)
 
     @gen.coroutine
-    def done(self, end):
-        # type: (float) -> Generator[Any, Any, None]
+    def done(self, end: float) -> Generator[Any, Any]:
         """Wait until all requests have finished and keep-alive connections stay idle, or until `end`."""
         if self._connections is None:
             yield gen.sleep(max(0.0, end - clock.now()))
@@ -50,8 +45,7 @@ class ActiveRequests(object):
             polls = 0 if len(self) else polls + 1
             yield gen.sleep(POLL_SECONDS)
 
-    def close(self):
-        # type: () -> List[Future[None]]
+    def close(self) -> list[Future[None]]:
         """Close all connections, and return Futures that finish when the server has released them.
 
         The server waits for handlers that are receiving an upload, which may never finish.

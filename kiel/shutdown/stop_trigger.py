@@ -2,6 +2,7 @@
 
 import os
 import signal
+from typing import Any
 
 from tornado import ioloop, process
 from tornado.concurrent import Future
@@ -11,33 +12,28 @@ from kiel.loop_affinity import original_parent_id
 from kiel.shutdown.child_signals import ChildSignals
 from kiel.shutdown.sigterm_repeats import SigtermRepeats
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, List  # noqa: F401
-
 # Poll interval for the parent process, which forwards no signal if it is killed.
 PARENT_POLL_SECONDS = 1.0
 
 
-class StopTrigger(object):
+class StopTrigger:
     """A context manager that returns a Future of the reason to stop: a signal, a finished task or the parent's exit.
 
     From then until the block ends, a signal ends the process immediately, unless it only repeats a SIGTERM.
     Afterwards, Python's default handlers apply.
     """
 
-    def __init__(self, tasks, reset_child_signals=False):
-        # type: (List[Future[Any]], bool) -> None
+    def __init__(self, tasks: list[Future[Any]], reset_child_signals: bool = False) -> None:
         loop = ioloop.IOLoop.current()
-        self._signal_loop = getattr(loop, "asyncio_loop", loop)  # type: Any
+        self._signal_loop: Any = getattr(loop, "asyncio_loop", loop)
         self._tasks = tasks
         self._child_signals = ChildSignals(reset_child_signals)
         self._sigterm_repeats = SigtermRepeats()
         self._parent_id = original_parent_id()
         self._parent_poll = clock.Alarm(loop, self._check_parent)
-        self._reason = Future()  # type: Future[str]
+        self._reason: Future[str] = Future()
 
-    def __enter__(self):
-        # type: () -> Future[str]
+    def __enter__(self) -> Future[str]:
         try:
             for number in signals.STOP_SIGNALS:
                 signals.add_handler(self._signal_loop, number, self._on_signal)
@@ -52,8 +48,7 @@ class StopTrigger(object):
             self._parent_poll.set_in(PARENT_POLL_SECONDS)
         return self._reason
 
-    def __exit__(self, *exc_info):
-        # type: (*object) -> None
+    def __exit__(self, *exc_info: object) -> None:
         self._parent_poll.stop()
         self._sigterm_repeats.stop()
         handler = self._sigterm_repeats.application_handler()
@@ -65,19 +60,16 @@ class StopTrigger(object):
         signal.signal(signal.SIGINT, signal.default_int_handler)
         self._child_signals.stop()
 
-    def _on_signal(self, number):
-        # type: (int) -> None
+    def _on_signal(self, number: int) -> None:
         self._trigger("received %s" % signals.STOP_SIGNALS[number], is_sigterm=number == signal.SIGTERM)
 
-    def _check_parent(self):
-        # type: () -> None
+    def _check_parent(self) -> None:
         if os.getppid() == self._parent_id:
             self._parent_poll.set_in(PARENT_POLL_SECONDS)
         else:
             self._trigger("the parent process exited")
 
-    def _trigger(self, reason, is_sigterm=False):
-        # type: (str, bool) -> None
+    def _trigger(self, reason: str, is_sigterm: bool = False) -> None:
         if self._reason.done():
             return
         self._parent_poll.stop()

@@ -5,6 +5,14 @@ import itertools
 import os
 import time
 import uuid
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import (
+    Any,
+    ContextManager,
+    Literal,
+    Self,
+)
+lazy from datetime import datetime
 
 import six
 from tornado import gen
@@ -21,76 +29,50 @@ from kiel.protocol.records import to_headers
 from kiel.protocol.records.chosen import keyed
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.state.errors import ApiError
+lazy import kiel
+lazy from kiel.protocol.records import Record
+lazy from kiel.testing.embedded import MemoryStore
+lazy from kiel.testing.external_cluster import KafkaStore
 
-if False:  # Python 2.7 has no typing module.
-    from datetime import datetime
-    from typing import (  # noqa: F401
-        Any,
-        Callable,
-        ContextManager,
-        Dict,
-        Iterable,
-        Iterator,
-        List,
-        Literal,
-        Mapping,
-        Optional,
-        Sequence,
-        Tuple,
-        Union,
-    )
-
-    from typing_extensions import Self  # noqa: F401
-
-    import kiel  # noqa: F401
-    from kiel.protocol.records import Record  # noqa: F401
-    from kiel.testing.embedded import MemoryStore  # noqa: F401
-    from kiel.testing.external_cluster import KafkaStore  # noqa: F401
-
-    Row = Tuple[int, Optional[bytes], Optional[bytes], Any]  # timestamp, key, value, headers
-    Store = Union[MemoryStore, KafkaStore]
-    Serializer = Union[Callable[[Any], Any], Mapping[str, Optional[Callable[[Any], Any]]]]
-    Deserializer = Union[Callable[[bytes], Any], Mapping[str, Optional[Callable[[bytes], Any]]]]
-    Isolation = Literal["read_committed", "read_uncommitted"]
-    KeyFunction = Callable[[Any], Any]
-    Timestamp = Union[int, datetime]
+type Row = tuple[int, bytes | None, bytes | None, Any]  # timestamp, key, value, headers
+type Store = MemoryStore | KafkaStore
+type Serializer = Callable[[Any], Any] | Mapping[str, Callable[[Any], Any] | None]
+type Deserializer = Callable[[bytes], Any] | Mapping[str, Callable[[bytes], Any] | None]
+type Isolation = Literal["read_committed", "read_uncommitted"]
+type KeyFunction = Callable[[Any], Any]
+type Timestamp = int | datetime
 
 REGISTRY_TIMEOUT_MS = 30000
 POLL_SECONDS = 0.02
 MAX_INT32 = 2**31 - 1
 
 
-class ClusterHelpers(object):
+class ClusterHelpers:
     """Validates arguments and serializes values in the caller's thread, and runs the rest on the executor.
 
     Subclasses set ``_store`` to a MemoryStore or a KafkaStore, which have the same methods, and define ``_scan()``.
     """
 
-    def __init__(self, executor):
-        # type: (Union[InlineExecutor, LoopThread]) -> None
+    def __init__(self, executor: InlineExecutor | LoopThread) -> None:
         self._executor = executor
         self._pid = os.getpid()
         self._is_closed = False
-        self._store = None  # type: Optional[Store]
+        self._store: Store | None = None
         self._token = uuid.uuid4().hex[:12]
         self._numbers = itertools.count(1)
-        self.brokers = []  # type: List[str]
+        self.brokers: list[str] = []
         self.bootstrap = ""
 
-    def __enter__(self):
-        # type: () -> Self
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *exception):
-        # type: (*object) -> None
+    def __exit__(self, *exception: object) -> None:
         self.close()
 
-    def __repr__(self):
-        # type: () -> str
+    def __repr__(self) -> str:
         return "<%s %s%s>" % (type(self).__name__, self.bootstrap, " (closed)" if self._is_closed else "")
 
-    def close(self):
-        # type: () -> None
+    def close(self) -> None:
         """Discard the test's data and release all resources. Safe to call twice."""
         # A forked child has no thread that could run this.
         if self._is_closed or self._pid != os.getpid():
@@ -103,20 +85,17 @@ class ClusterHelpers(object):
             self._executor.stop()
             self._store = None
 
-    def _check_usable(self):
-        # type: () -> None
+    def _check_usable(self) -> None:
         if self._is_closed:
             raise UsageError("this %s is closed" % type(self).__name__)
         if self._pid != os.getpid():
             raise UsageError("cannot use an %s in a forked child; create one in this process" % type(self).__name__)
 
-    def _submit(self, operation):
-        # type: (Callable[[Store], Any]) -> Any
+    def _submit(self, operation: Callable[[Store], Any]) -> Any:
         self._check_usable()
         return self._executor.submit(operation, self._store)
 
-    def _call(self, operation):
-        # type: (Callable[[Store], Any]) -> Any
+    def _call(self, operation: Callable[[Store], Any]) -> Any:
         """Run ``operation(store)`` on the executor and wait for its result."""
         try:
             return self._submit(operation).result()
@@ -125,13 +104,13 @@ class ClusterHelpers(object):
 
     # Topics
 
-    def unique_name(self, prefix):
-        # type: (str) -> str
+    def unique_name(self, prefix: str) -> str:
         """Return a topic name, group id or transactional id that no other test uses."""
         return "%s-%s-%d" % (settings.plain_string(settings.text("prefix", prefix)), self._token, next(self._numbers))
 
-    def create_topic(self, name, partitions=1, replication=1, configs=None):
-        # type: (str, int, int, Optional[Dict[str, Any]]) -> None
+    def create_topic(
+        self, name: str, partitions: int = 1, replication: int = 1, configs: dict[str, Any] | None = None
+    ) -> None:
         """Create a topic with this partition count, replication factor and dict of topic configs."""
         settings.check_topic(name)
         settings.whole("partitions", partitions, 1, 10000)
@@ -141,14 +120,12 @@ class ClusterHelpers(object):
         overrides = {key: str(value) for key, value in (configs or {}).items()}
         self._call(lambda store: store.create_topic(name, partitions, replication, overrides))
 
-    def delete_topic(self, name):
-        # type: (str) -> None
+    def delete_topic(self, name: str) -> None:
         """Delete a topic, its records and its committed offsets."""
         settings.check_topic(name)
         self._call(lambda store: store.delete_topic(name))
 
-    def delete_records(self, topic, partition, before_offset):
-        # type: (str, int, int) -> None
+    def delete_records(self, topic: str, partition: int, before_offset: int) -> None:
         """Advance a partition's log start offset to `before_offset`."""
         settings.check_topic(topic)
         settings.whole("partition", partition, 0, MAX_INT32)
@@ -159,16 +136,15 @@ class ClusterHelpers(object):
 
     def produce(
         self,
-        topic,
-        message,
-        key=None,
-        partition=None,
-        timestamp=None,
-        headers=None,
-        serializer=to_json,
-        key_serializer=None,
-    ):
-        # type: (str, Any, Any, Optional[int], Optional[Timestamp], Any, Serializer, Optional[Serializer]) -> None
+        topic: str,
+        message: Any,
+        key: Any = None,
+        partition: int | None = None,
+        timestamp: Timestamp | None = None,
+        headers: Any = None,
+        serializer: Serializer = to_json,
+        key_serializer: Serializer | None = None,
+    ) -> None:
         """Append a record. The arguments are those of :meth:`kiel.Producer.produce`.
 
         A missing topic is created with ``num.partitions`` partitions, four by default. A record without a key or
@@ -177,8 +153,15 @@ class ClusterHelpers(object):
         serializer, key_serializer = _serializers(topic, serializer, key_serializer)
         self._append(topic, partition, [_encode(topic, message, key, timestamp, headers, serializer, key_serializer)])
 
-    def produce_many(self, topic, messages, key=None, partition=None, serializer=to_json, key_serializer=None):
-        # type: (str, Iterable[Any], Optional[KeyFunction], Optional[int], Serializer, Optional[Serializer]) -> None
+    def produce_many(
+        self,
+        topic: str,
+        messages: Iterable[Any],
+        key: KeyFunction | None = None,
+        partition: int | None = None,
+        serializer: Serializer = to_json,
+        key_serializer: Serializer | None = None,
+    ) -> None:
         """Append a record for each message, as ``produce()`` does. ``key(message)`` returns its key."""
         serializer, key_serializer = _serializers(topic, serializer, key_serializer)
         if key is not None:
@@ -188,8 +171,7 @@ class ClusterHelpers(object):
         rows = [_encode(topic, each, key and key(each), None, None, serializer, key_serializer) for each in messages]
         self._append(topic, partition, rows)
 
-    def _append(self, topic, partition, rows):
-        # type: (str, Optional[int], List[Row]) -> None
+    def _append(self, topic: str, partition: int | None, rows: list[Row]) -> None:
         settings.check_topic(topic)
         partitions = self._call(lambda store: store.ensure_topic(topic))
         if partition is not None:
@@ -199,8 +181,13 @@ class ClusterHelpers(object):
             by_partition[partitions[0] if row[1] is None else keyed(row[1], partitions)].append(row)
         self._call(lambda store: store.append(topic, by_partition))
 
-    def records(self, topic, deserializer=from_json, isolation_level="read_committed", key_deserializer=None):
-        # type: (str, Deserializer, Isolation, Optional[Deserializer]) -> List[kiel.Record[Any, Any]]
+    def records(
+        self,
+        topic: str,
+        deserializer: Deserializer = from_json,
+        isolation_level: Isolation = "read_committed",
+        key_deserializer: Deserializer | None = None,
+    ) -> list[kiel.Record[Any, Any]]:
         """Return every :class:`~kiel.Record` of a topic, ordered by partition and offset.
 
         :param deserializer: decodes each value; JSON by default, and ``bytes`` for raw values
@@ -212,20 +199,26 @@ class ClusterHelpers(object):
         decode_value = _decoder(deserializer, False)
         decode_key = _decoder(key_deserializer, True)
 
-        def convert(record):
-            # type: (Record) -> Record
+        def convert(record: Record) -> Record:
             return record._replace(value=decode_value(record), key=decode_key(record))
 
         return self._read(topic, isolation_level, convert, deserializer, key_deserializer)
 
-    def values(self, topic, deserializer=from_json, isolation_level="read_committed"):
-        # type: (str, Deserializer, Isolation) -> List[Any]
+    def values(
+        self, topic: str, deserializer: Deserializer = from_json, isolation_level: Isolation = "read_committed"
+    ) -> list[Any]:
         """Return the values of ``records()``."""
         deserializer = _value_deserializer(topic, deserializer)
         return self._read(topic, isolation_level, _decoder(deserializer, False), deserializer, None)
 
-    def _read(self, topic, isolation_level, convert, deserializer, key_deserializer):
-        # type: (str, str, Callable[[Record], Any], Callable[[bytes], Any], Any) -> List[Any]
+    def _read(
+        self,
+        topic: str,
+        isolation_level: str,
+        convert: Callable[[Record], Any],
+        deserializer: Callable[[bytes], Any],
+        key_deserializer: Any,
+    ) -> list[Any]:
         """Convert each record as it is read, so that only the result stays in memory."""
         settings.check_topic(topic)
         settings.one_of("isolation_level", isolation_level, ("read_committed", "read_uncommitted"))
@@ -236,34 +229,30 @@ class ClusterHelpers(object):
             )
             return _blocking(collect) if may_wait else collect()
 
-    def _scan(self, topic, isolation_level):
-        # type: (str, str) -> ContextManager[Iterator[Record]]
+    def _scan(self, topic: str, isolation_level: str) -> ContextManager[Iterator[Record]]:
         """Provide a topic's raw records. Those of one partition are in order."""
         raise NotImplementedError
 
     # Consumer groups
 
-    def caught_up(self, group, topics, timeout_ms=30000):
-        # type: (str, Union[str, Sequence[str]], float) -> Future[None]
+    def caught_up(self, group: str, topics: str | Sequence[str], timeout_ms: float = 30000) -> Future[None]:
         """Return a Future that resolves once a consumer group has committed all ``records()`` of some topics.
 
         :param topics: a name or a list. Topics are checked in order, so list retry topics after their source
         :raises DeadlineError: the group still lags after `timeout_ms`, or a topic still does not exist
         """
-        wait = CatchUpWait(group, topics, timeout_ms)  # type: CatchUpWait
-        result = Future()  # type: Future[None]
+        wait: CatchUpWait = CatchUpWait(group, topics, timeout_ms)
+        result: Future[None] = Future()
 
         @gen.coroutine
-        def poll():
-            # type: () -> Any
+        def poll() -> Any:
             while not result.done() and not (yield self._submit(wait.is_over)):
                 yield gen.sleep(POLL_SECONDS)
 
         poll().add_done_callback(lambda ended: futures.pass_on(ended, result))
         return result
 
-    def wait_until_caught_up(self, group, topics, timeout_ms=30000):
-        # type: (str, Union[str, Sequence[str]], float) -> None
+    def wait_until_caught_up(self, group: str, topics: str | Sequence[str], timeout_ms: float = 30000) -> None:
         """Block until ``caught_up()`` would resolve. Use it for consumers in another thread or process."""
         if isinstance(self._executor, InlineExecutor):
             raise UsageError("wait_until_caught_up() would block a cluster with threaded=False; await caught_up()")
@@ -272,11 +261,10 @@ class ClusterHelpers(object):
             time.sleep(POLL_SECONDS)
 
 
-class CatchUpWait(object):
+class CatchUpWait:
     """Looks for unconsumed records. Lag would not do: transaction markers and aborted records count towards it."""
 
-    def __init__(self, group, topics, timeout_ms):
-        # type: (str, Any, float) -> None
+    def __init__(self, group: str, topics: Any, timeout_ms: float) -> None:
         self._group = settings.text("group", group)
         self._timeout_ms = settings.number("timeout_ms", timeout_ms)
         self._topics = list(topics) if isinstance(topics, (list, tuple, set)) and topics else [topics]
@@ -285,8 +273,7 @@ class CatchUpWait(object):
         self._deadline = clock.now() + timeout_ms / 1000.0
 
     @gen.coroutine
-    def is_over(self, store):
-        # type: (Store) -> Any
+    def is_over(self, store: Store) -> Any:
         for topic in self._topics:
             try:
                 record = yield store.first_unconsumed(self._group, topic)
@@ -301,21 +288,26 @@ class CatchUpWait(object):
         return True
 
 
-def _serializers(topic, serializer, key_serializer):
-    # type: (str, Any, Any) -> Tuple[Any, Any]
+def _serializers(topic: str, serializer: Any, key_serializer: Any) -> tuple[Any, Any]:
     """Return the topic's value and key serializers."""
     for_values = check_serializer("serializer", serializer, topic) or to_json
     return for_values, check_serializer("key_serializer", key_serializer, topic)
 
 
-def _value_deserializer(topic, given):
-    # type: (str, Any) -> Any
+def _value_deserializer(topic: str, given: Any) -> Any:
     """None keeps the raw bytes, but as an entry of a mapping it means JSON, as in a consumer."""
     return None if given is None else check_deserializer("deserializer", given, topic) or from_json
 
 
-def _encode(topic, message, key, timestamp, headers, serializer, key_serializer):
-    # type: (str, Any, Any, Any, Any, Callable[[Any], Any], Any) -> Row
+def _encode(
+    topic: str,
+    message: Any,
+    key: Any,
+    timestamp: Any,
+    headers: Any,
+    serializer: Callable[[Any], Any],
+    key_serializer: Any,
+) -> Row:
     awaitable_results.refuse_awaitable("key", key)
     headers = serde_interface.without_id_header(
         serde_interface.without_id_header(headers, serializer, False), key_serializer, True
@@ -336,19 +328,16 @@ def _encode(topic, message, key, timestamp, headers, serializer, key_serializer)
         raise ConfigurationError("cannot encode the record: %s" % error)
 
 
-def _serialize(value, serializer, topic, is_key):
-    # type: (Any, Callable[[Any], Any], str, bool) -> Any
+def _serialize(value: Any, serializer: Callable[[Any], Any], topic: str, is_key: bool) -> Any:
     data = serialized(value, serializer, topic, is_key)
     return _blocking(data.encode) if isinstance(data, serde_interface.Deferred) else data
 
 
-def _decoder(deserializer, is_key):
-    # type: (Optional[Callable[[bytes], Any]], bool) -> Callable[[Record], Any]
+def _decoder(deserializer: Callable[[bytes], Any] | None, is_key: bool) -> Callable[[Record], Any]:
     """Return a function that returns a record's deserialized key or value."""
     name = "key_deserializer" if is_key else "deserializer"
 
-    def decode(record):
-        # type: (Record) -> Any
+    def decode(record: Record) -> Any:
         data = record.key if is_key else record.value
         if data is None or deserializer is None or deserializer is bytes:
             return data
@@ -357,7 +346,7 @@ def _decoder(deserializer, is_key):
                 result = deserializer.decoder(record.topic, is_key)(data, record.headers)
             else:
                 result = deserializer(data)
-        except (serde_interface.NotReady, SchemaError):
+        except serde_interface.NotReady, SchemaError:
             raise
         except Exception as error:
             raise DeserializationError(record, error)
@@ -366,14 +355,12 @@ def _decoder(deserializer, is_key):
     return decode
 
 
-def _collector(records, convert):
-    # type: (Iterator[Record], Callable[[Record], Any]) -> Callable[[], List[Any]]
+def _collector(records: Iterator[Record], convert: Callable[[Record], Any]) -> Callable[[], list[Any]]:
     """Return a function that converts all records, ordered by partition. After NotReady, its next call resumes."""
-    by_partition = collections.defaultdict(list)  # type: Dict[int, List[Any]]
-    interrupted = []  # type: List[Record]
+    by_partition: dict[int, list[Any]] = collections.defaultdict(list)
+    interrupted: list[Record] = []
 
-    def collect():
-        # type: () -> List[Any]
+    def collect() -> list[Any]:
         for record in itertools.chain(interrupted[:], records):
             try:
                 by_partition[record.partition].append(convert(record))
@@ -388,8 +375,7 @@ def _collector(records, convert):
     return collect
 
 
-def _blocking(function):
-    # type: (Callable[[], Any]) -> Any
+def _blocking(function: Callable[[], Any]) -> Any:
     """Return the result of a format's `function`, waiting for its registry on another event loop."""
     thread = LoopThread()
     try:

@@ -2,6 +2,8 @@
 
 import concurrent.futures
 import threading
+from collections.abc import Callable
+from typing import Any
 
 import six
 from tornado import gen
@@ -10,54 +12,45 @@ from tornado.ioloop import IOLoop
 from kiel import awaitable_results, clock, futures, loop_affinity
 from kiel.exc import UsageError
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Set  # noqa: F401
-
 
 @gen.coroutine
-def _invoke(function, args):
-    # type: (Callable[..., Any], Any) -> Any
+def _invoke(function: Callable[..., Any], args: Any) -> Any:
     result = function(*args)
     is_pending = not isinstance(result, (list, dict)) and awaitable_results.is_awaitable(result)
     return (yield result) if is_pending else result
 
 
-class InlineExecutor(object):
+class InlineExecutor:
     """Uses the caller's event loop. Operations must finish without waiting, so that ``result()`` is available."""
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         if loop_affinity.running() is None:
             raise UsageError("threaded=False needs a running event loop; create the cluster in a coroutine")
         self._affinity = loop_affinity.LoopAffinity()
 
-    def submit(self, function, *args):
-        # type: (Callable[..., Any], *Any) -> Any
+    def submit(self, function: Callable[..., Any], *args: Any) -> Any:
         if not self._affinity.is_running_here():
             raise UsageError("a cluster with threaded=False can be used only on the event loop that created it")
         return _invoke(function, args)
 
-    def stop(self):
-        # type: () -> None
+    def stop(self) -> None:
         """The caller's event loop keeps running."""
 
 
-class LoopThread(object):
+class LoopThread:
     """An event loop in a daemon thread."""
 
-    def __init__(self):
-        # type: () -> None
-        self._pending = set()  # type: Set[Any]
+    def __init__(self) -> None:
+        self._pending: set[Any] = set()
         self._lock = threading.Lock()
         self._is_stopped = False
-        started = concurrent.futures.Future()  # type: Any
+        started: Any = concurrent.futures.Future()
         self._thread = threading.Thread(target=self._run, args=(started,), name="kiel-testing")
         self._thread.daemon = True
         self._thread.start()
         self._loop = started.result()
 
-    def _run(self, started):
-        # type: (Any) -> None
+    def _run(self, started: Any) -> None:
         try:
             loop = IOLoop(make_current=six.PY2)
         except Exception as error:
@@ -69,14 +62,12 @@ class LoopThread(object):
         loop.start()
         loop.close(all_fds=True)
 
-    def submit(self, function, *args):
-        # type: (Callable[..., Any], *Any) -> Any
+    def submit(self, function: Callable[..., Any], *args: Any) -> Any:
         """Call a function or coroutine in the thread, and return a ``concurrent.futures.Future`` of its result."""
-        future = concurrent.futures.Future()  # type: Any
+        future: Any = concurrent.futures.Future()
         future.add_done_callback(self._pending.discard)
 
-        def begin():
-            # type: () -> None
+        def begin() -> None:
             _invoke(function, args).add_done_callback(lambda ended: futures.pass_on(ended, future))
 
         with self._lock:
@@ -86,8 +77,7 @@ class LoopThread(object):
             self._loop.add_callback(begin)
         return future
 
-    def stop(self):
-        # type: () -> None
+    def stop(self) -> None:
         with self._lock:
             self._is_stopped = True
         self._loop.add_callback(self._loop.stop)

@@ -2,6 +2,7 @@
 import atexit
 import contextlib
 import itertools
+from typing import TYPE_CHECKING
 
 from tornado import gen
 
@@ -18,7 +19,7 @@ from kiel.testing.state import broker_configs
 from kiel.testing.state.cluster import DEFAULT_MAX_BYTES, ClusterState
 from kiel.testing.state.errors import ApiError
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Any, Callable, Dict, Iterator, List, Literal, Optional, Sequence, Set, Tuple, Union  # noqa: F401
 
     Api = Union[type, str, int]  # a request class, an API name or an API key

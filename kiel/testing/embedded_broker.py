@@ -3,9 +3,11 @@
 import collections
 import errno
 import socket
+from typing import Any
 
 from tornado import gen
 from tornado.concurrent import is_future
+lazy from tornado.iostream import IOStream
 
 from kiel import clock, futures
 from kiel.exc import KielError
@@ -14,14 +16,8 @@ from kiel.testing.apis.produce import CLOSE_CONNECTION
 from kiel.testing.port_reservation import reserve_port
 from kiel.testing.server import AcceptedConnection, BrokerServer
 from kiel.testing.state.errors import InjectedError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Deque, Dict, List, Optional, Tuple  # noqa: F401
-
-    from tornado.iostream import IOStream  # noqa: F401
-
-    from kiel.protocol.schema import Request  # noqa: F401
-    from kiel.testing.state.cluster import ClusterState  # noqa: F401
+lazy from kiel.protocol.schema import Request
+lazy from kiel.testing.state.cluster import ClusterState
 
 
 class SeenRequest(collections.namedtuple("SeenRequest", "broker_id api_key api timestamp")):
@@ -33,48 +29,42 @@ class SeenRequest(collections.namedtuple("SeenRequest", "broker_id api_key api t
     __slots__ = ()
 
     if False:  # The types of the fields; Python 2.7 has no typing.NamedTuple.
-        broker_id = 0  # type: int
-        api_key = 0  # type: int
-        api = ""  # type: str
-        timestamp = 0.0  # type: float
+        broker_id: int = 0
+        api_key: int = 0
+        api: str = ""
+        timestamp: float = 0.0
 
 
-class FaultPlan(object):
+class FaultPlan:
     """``errors`` is {(API key, broker id or None): pending codes}. ``seen`` is None unless requests are tracked."""
 
-    def __init__(self):
-        # type: () -> None
-        self.errors = collections.defaultdict(collections.deque)  # type: Dict[Tuple[int, Optional[int]], Deque[int]]
-        self.seen = None  # type: Optional[List[SeenRequest]]
+    def __init__(self) -> None:
+        self.errors: dict[tuple[int, int | None], collections.deque[int]] = collections.defaultdict(collections.deque)
+        self.seen: list[SeenRequest] | None = None
 
-    def next_error(self, key, broker_id):
-        # type: (int, int) -> int
+    def next_error(self, key: int, broker_id: int) -> int:
         pending = self.errors.get((key, broker_id)) or self.errors.get((key, None))
         return pending.popleft() if pending else 0
 
 
 class EmbeddedBroker(BrokerServer):
-    def __init__(self, cluster, node_id, faults, port):
-        # type: (ClusterState, int, FaultPlan, int) -> None
-        super(EmbeddedBroker, self).__init__(cluster, node_id, apis.VERSIONS)
+    def __init__(self, cluster: ClusterState, node_id: int, faults: FaultPlan, port: int) -> None:
+        super().__init__(cluster, node_id, apis.VERSIONS)
         self.port = port
         self.faults = faults
         self.rtt_ms = 0
-        self._reservation = None  # type: Optional[socket.socket]
+        self._reservation: socket.socket | None = None
 
-    def serve(self, stream):
-        # type: (IOStream) -> Any
+    def serve(self, stream: IOStream) -> Any:
         return EmbeddedConnection(self, stream).run()
 
-    def set_rtt(self, ms):
-        # type: (int) -> None
+    def set_rtt(self, ms: int) -> None:
         self.rtt_ms = ms
         for connection in list(self.clients):
             assert isinstance(connection, EmbeddedConnection)
             connection.flush()
 
-    def suspend(self):
-        # type: () -> None
+    def suspend(self) -> None:
         """Go down, but reserve the port if possible, so that no other process gets it."""
         self.down()
         for (topic, partition), partition_log in self.cluster.logs.items():
@@ -82,52 +72,46 @@ class EmbeddedBroker(BrokerServer):
                 partition_log.reload_producers()
         self._reservation = reserve_port(self.host, self.port)
 
-    def up(self):
-        # type: () -> None
+    def up(self) -> None:
         self._release_port()
         try:
-            super(EmbeddedBroker, self).up()
-        except socket.error as error:
+            super().up()
+        except OSError as error:
             advice = (
                 " Stop the process that uses the port, or choose another." if error.errno == errno.EADDRINUSE else ""
             )
             text = "Embedded broker %d cannot listen on %s: %s.%s"
             raise KielError(text % (self.node_id, self.address, error.strerror or error, advice)) from None
 
-    def down(self):
-        # type: () -> None
+    def down(self) -> None:
         self._release_port()
-        super(EmbeddedBroker, self).down()
+        super().down()
 
-    def _release_port(self):
-        # type: () -> None
+    def _release_port(self) -> None:
         if self._reservation is not None:
             self._reservation.close()
             self._reservation = None
 
 
 class EmbeddedConnection(AcceptedConnection):
-    def __init__(self, broker, stream):
-        # type: (EmbeddedBroker, IOStream) -> None
-        super(EmbeddedConnection, self).__init__(broker, stream)
-        self.broker = broker  # type: EmbeddedBroker
-        self._responses = collections.deque()  # type: Deque[Tuple[float, bytes]]  # (time when ready, frame)
+    def __init__(self, broker: EmbeddedBroker, stream: IOStream) -> None:
+        super().__init__(broker, stream)
+        self.broker: EmbeddedBroker = broker
+        self._responses: collections.deque[tuple[float, bytes]] = collections.deque()  # (time when ready, frame)
 
-    def receive(self, data):
-        # type: (bytes) -> framing.Call[Request]
-        call = super(EmbeddedConnection, self).receive(data)
+    def receive(self, data: bytes) -> framing.Call[Request]:
+        call = super().receive(data)
         seen = self.broker.faults.seen
         if seen is not None and not framing.is_version_probe(call):
             seen.append(SeenRequest(self.broker.node_id, names.KEYS[call.api], call.api, clock.now() * 1000))
         return call
 
     @gen.coroutine
-    def respond(self, call):
-        # type: (framing.Call[Request]) -> Any
+    def respond(self, call: framing.Call[Request]) -> Any:
         code = 0
         if not framing.is_version_probe(call):
             code = self.broker.faults.next_error(names.api_key(call.api), self.broker.node_id)
-        response = CLOSE_CONNECTION  # type: Any
+        response: Any = CLOSE_CONNECTION
         if code != names.DISCONNECT:
             response = apis.HANDLERS[call.api](self.broker, call, InjectedError(code))
         if is_future(response):
@@ -138,8 +122,7 @@ class EmbeddedConnection(AcceptedConnection):
             self._responses.append((clock.now(), framing.response_frame(response, call)))
             self.flush()
 
-    def flush(self):
-        # type: () -> None
+    def flush(self) -> None:
         """Write the responses whose delay has passed. The delay does not hold up later requests."""
         while self._responses and not self.stream.closed():
             remaining_ms = self.broker.rtt_ms - (clock.now() - self._responses[0][0]) * 1000
@@ -148,7 +131,6 @@ class EmbeddedConnection(AcceptedConnection):
                 return
             futures.keep_quiet(self.stream.write(self._responses.popleft()[1]))
 
-    def close(self):
-        # type: () -> None
+    def close(self) -> None:
         self.broker.cluster.timers.cancel(self)
-        super(EmbeddedConnection, self).close()
+        super().close()

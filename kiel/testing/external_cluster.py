@@ -2,6 +2,8 @@
 
 import contextlib
 import itertools
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from tornado import gen, locks
 
@@ -16,12 +18,8 @@ from kiel.testing.embedded import EmbeddedCluster
 from kiel.testing.state import broker_configs
 from kiel.testing.state.configs import items
 from kiel.testing.state.errors import ApiError, codes
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Iterator, List, Optional, Set  # noqa: F401
-
-    from kiel.protocol.records import Record  # noqa: F401
-    from kiel.testing.cluster_helpers import Row  # noqa: F401
+lazy from kiel.protocol.records import Record
+lazy from kiel.testing.cluster_helpers import Row
 
 log = escaping.logger(__name__)
 
@@ -38,14 +36,13 @@ class ExternalCluster(ClusterHelpers):
 
     DISCONNECT = EmbeddedCluster.DISCONNECT
 
-    def __init__(self, brokers, skip, configs=None):
-        # type: (Any, Callable[[str], Any], Optional[Dict[str, Any]]) -> None
+    def __init__(self, brokers: Any, skip: Callable[[str], Any], configs: dict[str, Any] | None = None) -> None:
         required = broker_configs.parse_static(configs)
         partitions = int(required.get("num.partitions", broker_configs.DEFAULT_PARTITIONS))
-        super(ExternalCluster, self).__init__(LoopThread())
+        super().__init__(LoopThread())
         self._skip = skip
         try:
-            self._kafka = self._call(lambda _: KafkaStore(brokers, self._token, partitions))  # type: KafkaStore
+            self._kafka: KafkaStore = self._call(lambda _: KafkaStore(brokers, self._token, partitions))
             self._store = self._kafka
             self.brokers = self._call(lambda _: self._kafka.connect())
             differences = self._call(lambda _: self._kafka.config_differences(required)) if required else []
@@ -57,8 +54,7 @@ class ExternalCluster(ClusterHelpers):
         self.bootstrap = ",".join(self.brokers)
 
     @contextlib.contextmanager
-    def _scan(self, topic, isolation_level):
-        # type: (str, str) -> Iterator[Iterator[Record]]
+    def _scan(self, topic: str, isolation_level: str) -> Iterator[Iterator[Record]]:
         reader = self._call(lambda _: self._kafka.reader(topic, isolation_level))
         try:
             pages = iter(lambda: self._call(lambda _: self._kafka.read_page(reader)), [])
@@ -67,37 +63,34 @@ class ExternalCluster(ClusterHelpers):
             if not self._is_closed:
                 self._call(lambda _: self._kafka.close_reader(reader))
 
-    def __getattr__(self, name):
-        # type: (str) -> Any
+    def __getattr__(self, name: str) -> Any:
         if name.startswith("_") or not hasattr(EmbeddedCluster, name):
             raise AttributeError(name)
         return lambda *args, **kwargs: self._skip("%s() requires the embedded cluster" % name)
 
 
-class KafkaStore(object):
+class KafkaStore:
     """MemoryStore's operations, through kiel's clients.
 
     Others may be using the cluster, so ``close()`` deletes only the topics that this object created, and the topics and
     groups whose names contain `token`.
     """
 
-    def __init__(self, brokers, token, partitions):
-        # type: (Any, str, int) -> None
+    def __init__(self, brokers: Any, token: str, partitions: int) -> None:
         self._brokers = brokers
         self._token = token
         self._partitions = partitions
         self._is_connected = False
         self._admin = kiel.Admin(brokers)
-        self._producer = None  # type: Optional[kiel.Producer]
+        self._producer: kiel.Producer | None = None
         self._producer_lock = locks.Lock()  # Several threads may call the helpers.
-        self._created = set()  # type: Set[str]
-        self._reads = set()  # type: Set[Any]
-        self._readers = set()  # type: Set[TopicReader]
-        self._is_closing = False  # type: bool
+        self._created: set[str] = set()
+        self._reads: set[Any] = set()
+        self._readers: set[TopicReader] = set()
+        self._is_closing: bool = False
 
     @gen.coroutine
-    def connect(self):
-        # type: () -> Any
+    def connect(self) -> Any:
         """Return the addresses of all brokers."""
         yield self._admin.connect()
         self._is_connected = True
@@ -105,8 +98,7 @@ class KafkaStore(object):
         return [settings.address_text(broker.host, broker.port) for _, broker in brokers]
 
     @gen.coroutine
-    def config_differences(self, required):
-        # type: (Dict[str, str]) -> Any
+    def config_differences(self, required: dict[str, str]) -> Any:
         """Return a description of each config that has another value on some broker."""
         described = yield self._admin.describe_configs("broker", sorted(self._admin.cluster.brokers))
         differences = set()
@@ -118,8 +110,7 @@ class KafkaStore(object):
         return sorted(differences)
 
     @gen.coroutine
-    def close(self):
-        # type: () -> Any
+    def close(self) -> Any:
         self._is_closing = True
         try:
             # A cancelled caught_up() leaves its read running, with a consumer to close.
@@ -131,8 +122,7 @@ class KafkaStore(object):
             yield self._admin.close()
 
     @gen.coroutine
-    def _clean_up(self):
-        # type: () -> Any
+    def _clean_up(self) -> Any:
         yield self._close_producer()
         topics, groups = yield [self._admin.list_topics(), self._admin.list_groups()]
         yield [self._discard_topic(topic) for topic in topics if topic in self._created or self._token in topic]
@@ -145,8 +135,7 @@ class KafkaStore(object):
                 log.info("Consumer group %s was not deleted: %s", group, error)
 
     @gen.coroutine
-    def _discard_topic(self, topic):
-        # type: (str) -> Any
+    def _discard_topic(self, topic: str) -> Any:
         try:
             yield self.delete_topic(topic)
         except ApiError as error:
@@ -155,8 +144,7 @@ class KafkaStore(object):
             log.info("Topic %s was not deleted, because the cluster has delete.topic.enable=false", topic)
 
     @gen.coroutine
-    def _close_producer(self):
-        # type: () -> Any
+    def _close_producer(self) -> Any:
         with (yield self._producer_lock.acquire()):
             producer = self._producer
             self._producer = None
@@ -164,8 +152,7 @@ class KafkaStore(object):
             yield producer.close()
 
     @gen.coroutine
-    def _await_metadata(self, topic, exists):
-        # type: (str, bool) -> Any
+    def _await_metadata(self, topic: str, exists: bool) -> Any:
         deadline = clock.now() + TIMEOUT_SECONDS
         while (topic in (yield self._admin.list_topics())) != exists:
             if clock.now() > deadline:
@@ -173,28 +160,24 @@ class KafkaStore(object):
             yield gen.sleep(POLL_SECONDS)
 
     @gen.coroutine
-    def create_topic(self, name, partitions, replication, configs):
-        # type: (str, int, Optional[int], Dict[str, str]) -> Any
+    def create_topic(self, name: str, partitions: int, replication: int | None, configs: dict[str, str]) -> Any:
         yield _checked(self._admin.create_topics(name, partitions, replication, configs=configs))
         self._created.add(name)
         yield self._await_metadata(name, True)
         yield self._admin.list_offsets(name)  # waits for the leaders
 
     @gen.coroutine
-    def delete_topic(self, name):
-        # type: (str) -> Any
+    def delete_topic(self, name: str) -> Any:
         yield self._close_producer()  # Its metadata would be stale if the topic is recreated.
         yield _checked(self._admin.delete_topics(name))
         self._created.discard(name)
         yield self._await_metadata(name, False)
 
-    def delete_records(self, topic, partition, offset):
-        # type: (str, int, int) -> Any
+    def delete_records(self, topic: str, partition: int, offset: int) -> Any:
         return _checked(self._admin.delete_records({topic: {partition: offset}}))
 
     @gen.coroutine
-    def ensure_topic(self, topic):
-        # type: (str) -> Any
+    def ensure_topic(self, topic: str) -> Any:
         if topic not in (yield self._admin.list_topics()):
             try:
                 yield self.create_topic(topic, self._partitions, None, {})
@@ -206,8 +189,7 @@ class KafkaStore(object):
         return sorted(described[topic].partitions)
 
     @gen.coroutine
-    def append(self, topic, rows_by_partition):
-        # type: (str, Dict[int, List[Row]]) -> Any
+    def append(self, topic: str, rows_by_partition: dict[int, list[Row]]) -> Any:
         with (yield self._producer_lock.acquire()):
             if self._producer is None:
                 self._producer = kiel.Producer(self._brokers, serializer=bytes)
@@ -225,8 +207,7 @@ class KafkaStore(object):
             raise error.cause if isinstance(error.cause, BrokerError) else error
 
     @gen.coroutine
-    def first_unconsumed(self, group, topic):
-        # type: (str, str) -> Any
+    def first_unconsumed(self, group: str, topic: str) -> Any:
         committed = yield _checked(self._admin.committed(group, topic))
         reader = self.reader(topic, "read_committed", committed.get(topic))
         try:
@@ -235,50 +216,45 @@ class KafkaStore(object):
             yield self.close_reader(reader)
         return min(found, key=lambda record: record.partition) if found else None
 
-    def reader(self, topic, isolation_level, starts=None):
-        # type: (str, str, Optional[Dict[int, int]]) -> TopicReader
+    def reader(self, topic: str, isolation_level: str, starts: dict[int, int] | None = None) -> TopicReader:
         reader = TopicReader(self._brokers, self._admin, topic, isolation_level, starts or {})
         self._readers.add(reader)
         return reader
 
-    def read_page(self, reader):
-        # type: (TopicReader) -> Any
+    def read_page(self, reader: TopicReader) -> Any:
         if self._is_closing:
             raise UsageError("the test cluster is closed")
         return self._track(reader.read_page())
 
-    def close_reader(self, reader):
-        # type: (TopicReader) -> Any
+    def close_reader(self, reader: TopicReader) -> Any:
         self._readers.discard(reader)
         return self._track(reader.close())
 
-    def _track(self, operation):
-        # type: (Any) -> Any
+    def _track(self, operation: Any) -> Any:
         self._reads.add(operation)
         operation.add_done_callback(self._reads.discard)
         return operation
 
 
-class TopicReader(object):
+class TopicReader:
     """Reads a topic up to its end offsets, or its last stable offsets, at the time of the first ``read_page()``."""
 
-    def __init__(self, brokers, admin, topic, isolation_level, starts):
-        # type: (Any, kiel.Admin, str, Any, Dict[int, int]) -> None
+    def __init__(
+        self, brokers: Any, admin: kiel.Admin, topic: str, isolation_level: Any, starts: dict[int, int]
+    ) -> None:
         self._admin = admin
         self._topic = topic
         self._starts = starts
-        self._consumer = kiel.SingleConsumer(
+        self._consumer: kiel.SingleConsumer[bytes] = kiel.SingleConsumer(
             brokers, deserializer=bytes, isolation_level=isolation_level, max_wait_time=POLL_SECONDS * 1000
-        )  # type: kiel.SingleConsumer[bytes]
-        self._ends = {}  # type: Dict[int, Any]
+        )
+        self._ends: dict[int, Any] = {}
 
-    def close(self):
-        # type: () -> Any
+    def close(self) -> Any:
         return gen.convert_yielded(self._consumer.close())
 
     @gen.coroutine
-    def _await_markers(self, topic):
-        # type: (str) -> Any
+    def _await_markers(self, topic: str) -> Any:
         """Wait for the topic's ended transactions. Kafka confirms a commit before it makes the records visible."""
         try:
             ids = list((yield self._admin.list_transactions(COMPLETING)))
@@ -293,8 +269,7 @@ class TopicReader(object):
             ids = [each.id for each in found.values() if each.state in COMPLETING and topic in each.partitions]
 
     @gen.coroutine
-    def _open(self):
-        # type: () -> Any
+    def _open(self) -> Any:
         topic = self._topic
         consumer = self._consumer
         yield self._await_markers(topic)
@@ -306,14 +281,13 @@ class TopicReader(object):
             consumer.seek(topic, partition, min(end, max(start, self._starts.get(partition, 0))))
 
     @gen.coroutine
-    def read_page(self):
-        # type: () -> Any
+    def read_page(self) -> Any:
         """Return the next records, or an empty list at the end."""
         if not self._ends:
             yield self._open()
         topic = self._topic
         deadline = clock.now() + TIMEOUT_SECONDS
-        found = []  # type: List[Record]
+        found: list[Record] = []
         while not found and any(self._consumer.position(topic, each) < end for each, end in self._ends.items()):
             if clock.now() > deadline:
                 raise DeadlineError("Topic %s could not be read in %d s." % (topic, TIMEOUT_SECONDS))
@@ -322,8 +296,7 @@ class TopicReader(object):
 
 
 @gen.coroutine
-def _checked(operation):
-    # type: (Any) -> Any
+def _checked(operation: Any) -> Any:
     """Report a broker's refusal as the embedded cluster does."""
     try:
         result = yield operation

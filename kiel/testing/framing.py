@@ -2,25 +2,33 @@
 
 import collections
 import struct
+from typing import TYPE_CHECKING
 
 from kiel.exc import ProtocolError
 from kiel.protocol.compiled_codec import compile_plan
 from kiel.protocol.primitives import read_uvarint
 
-MYPY = False
-if MYPY:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Any, Dict, Generic, Optional, Tuple, Type, TypeVar  # noqa: F401
 
-    from kiel.protocol.schema import Request, Response  # noqa: F401
-    from kiel.testing.server import BrokerServer  # noqa: F401
+    from kiel.protocol.schema import Request, Response
+    from kiel.testing.server import BrokerServer
 
     Body = TypeVar("Body", bound=Request, covariant=True)
 
-    class Call(Generic[Body]):
+    class Call[Body: Request]:
         """The named tuple below, with the class of its request as a type parameter."""
 
-        def __init__(self, api, version, body, time, connection, correlation_id, client_id):
-            # type: (str, int, Body, float, int, int, Optional[str]) -> None
+        def __init__(
+            self,
+            api: str,
+            version: int,
+            body: Body,
+            time: float,
+            connection: int,
+            correlation_id: int,
+            client_id: str | None,
+        ) -> None:
             self.api = api
             self.version = version
             self.body = body
@@ -36,11 +44,10 @@ else:
 _HEADER = struct.Struct(">hhih")
 # The API, version and correlation id of the request with which kiel recognizes brokers before Kafka 0.10
 _VERSION_PROBE = "metadata", 1, 0
-_plans = {}  # type: Dict[Tuple[Type[Request], int], Any]
+_plans: dict[tuple[type[Request], int], Any] = {}
 
 
-def parse_request(broker, data, time, connection):
-    # type: (BrokerServer, bytes, float, int) -> Call[Request]
+def parse_request(broker: BrokerServer, data: bytes, time: float, connection: int) -> Call[Request]:
     """Decode a request without its length prefix. Raise ProtocolError if it is malformed or not advertised."""
     if len(data) < _HEADER.size:
         raise ProtocolError("the request header is incomplete")
@@ -63,22 +70,19 @@ def parse_request(broker, data, time, connection):
     return Call(request_class.api, version, body, time, connection, correlation_id, client_id)
 
 
-def is_version_probe(call):
-    # type: (Call[Any]) -> bool
+def is_version_probe(call: Call[Any]) -> bool:
     """Whether the request only starts kiel's handshake. Tests do not see it, and their injected errors skip it."""
     return (call.api, call.version, call.correlation_id) == _VERSION_PROBE and call.body.topics == []
 
 
-def decode_body(request_class, data, version, start):
-    # type: (Type[Request], bytes, int, int) -> Any
+def decode_body(request_class: type[Request], data: bytes, version: int, start: int) -> Any:
     """Ignore trailing bytes, as Kafka does. librdkafka sends some when it requests metadata for all topics."""
     if (request_class, version) not in _plans:
         _plans[request_class, version] = compile_plan(request_class, version, request_class.is_flexible(version))
     return _plans[request_class, version].read(data, start, len(data))[0]
 
 
-def _skip_tagged_fields(data, position):
-    # type: (bytes, int) -> int
+def _skip_tagged_fields(data: bytes, position: int) -> int:
     count, position = read_uvarint(data, position, len(data))
     while count:
         _, position = read_uvarint(data, position, len(data))
@@ -88,8 +92,7 @@ def _skip_tagged_fields(data, position):
     return position
 
 
-def response_frame(response, call):
-    # type: (Response, Call[Request]) -> bytes
+def response_frame(response: Response, call: Call[Request]) -> bytes:
     # An unsupported ApiVersions request is refused in version 0 (KIP-511).
     pieces = response.pieces(0 if call.body is None else call.version)
     is_flexible = call.body is not None and call.body.response.flexible_header and call.body.is_flexible(call.version)

@@ -4,15 +4,11 @@ import contextlib
 import errno
 import socket
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Optional  # noqa: F401
-
 # A refusal on loopback is immediate, so only a system that ignores the attempt waits this long.
 PROBE_SECONDS = 0.02
 
 
-def reserve_port(host, port):
-    # type: (str, int) -> Optional[socket.socket]
+def reserve_port(host: str, port: int) -> socket.socket | None:
     """Return a socket that holds the port and refuses connections, or None if the system cannot do both.
 
     macOS ignores connection attempts to a bound port that is not listening, so there the port stays free.
@@ -22,7 +18,7 @@ def reserve_port(host, port):
     reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
         reservation.bind((host, port))
-    except socket.error:  # A forked child still has the listening socket, which holds the port just as well.
+    except OSError:  # A forked child still has the listening socket, which holds the port just as well.
         reservation.close()
         return None
     with contextlib.closing(socket.socket(family)) as probe:

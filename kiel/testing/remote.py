@@ -7,13 +7,14 @@ import signal
 import subprocess
 import sys
 import time
+from typing import TYPE_CHECKING
 
 from kiel.exc import ConfigurationError, KielError
 from kiel.signals import STOP_SIGNALS
 from kiel.testing.embedded import EmbeddedCluster
 from kiel.testing.state.broker_configs import parse_assignments
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Dict, Iterator, List  # noqa: F401
 
 COMMANDS = (

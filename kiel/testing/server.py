@@ -4,6 +4,9 @@ import collections
 import socket
 import struct
 import time
+from collections.abc import Callable, Hashable
+from typing import Any
+lazy import ssl
 
 from tornado import gen, iostream, locks, netutil, tcpserver
 from tornado.ioloop import IOLoop
@@ -13,13 +16,8 @@ from kiel.exc import ProtocolError
 from kiel.testing import apis, framing
 from kiel.testing.state.broker_configs import BROKER
 from kiel.testing.state.cluster import BrokerNode
-
-if False:  # Python 2.7 has no typing module.
-    import ssl  # noqa: F401
-    from typing import Any, Callable, Deque, Dict, Hashable, List, Optional, Tuple  # noqa: F401
-
-    from kiel.protocol.schema import Request  # noqa: F401
-    from kiel.testing.state.cluster import ClusterState  # noqa: F401
+lazy from kiel.protocol.schema import Request
+lazy from kiel.testing.state.cluster import ClusterState
 
 log = escaping.logger(__name__)
 
@@ -29,31 +27,26 @@ MAX_REQUEST_BYTES = int(BROKER["socket.request.max.bytes"].default)
 DRAIN_ITERATIONS = 5
 
 
-class BrokerTimers(object):
+class BrokerTimers:
     """The cluster state's source of time. Each key has at most one timer."""
 
-    def __init__(self):
-        # type: () -> None
-        self._timers = {}  # type: Dict[Hashable, Tuple[IOLoop, object]]
+    def __init__(self) -> None:
+        self._timers: dict[Hashable, tuple[IOLoop, object]] = {}
 
-    def timestamp(self):
-        # type: () -> int
+    def timestamp(self) -> int:
         return int(time.time() * 1000)
 
-    def start(self, key, delay_ms, callback):
-        # type: (Hashable, int, Callable[[], None]) -> None
+    def start(self, key: Hashable, delay_ms: int, callback: Callable[[], None]) -> None:
         self.cancel(key)
         loop = IOLoop.current()
         self._timers[key] = loop, loop.call_later(delay_ms / 1000.0, callback)
 
-    def cancel(self, key):
-        # type: (Hashable) -> None
+    def cancel(self, key: Hashable) -> None:
         if key in self._timers:
             loop, timer = self._timers.pop(key)
             loop.remove_timeout(timer)
 
-    def cancel_all(self):
-        # type: () -> None
+    def cancel_all(self) -> None:
         for key in list(self._timers):
             self.cancel(key)
 
@@ -64,26 +57,24 @@ class BrokerServer(BrokerNode):
     request_classes = apis.REQUESTS
     decode = staticmethod(framing.decode_body)
 
-    def __init__(self, cluster, node_id, versions, host="127.0.0.1"):
-        # type: (ClusterState, int, Dict[str, Tuple[int, int]], str) -> None
-        super(BrokerServer, self).__init__(cluster, node_id, versions, host)
-        self.ssl_context = None  # type: Optional[ssl.SSLContext]
-        self.clients = []  # type: List[AcceptedConnection]
+    def __init__(
+        self, cluster: ClusterState, node_id: int, versions: dict[str, tuple[int, int]], host: str = "127.0.0.1"
+    ) -> None:
+        super().__init__(cluster, node_id, versions, host)
+        self.ssl_context: ssl.SSLContext | None = None
+        self.clients: list[AcceptedConnection] = []
         self.accepted = 0
         self.max_request_bytes = self.cluster.broker_configs.integer("socket.request.max.bytes")
-        self._listener = None  # type: Any
+        self._listener: Any = None
 
     @property
-    def address(self):
-        # type: () -> str
+    def address(self) -> str:
         return "%s:%d" % ("[%s]" % self.host if ":" in self.host else self.host, self.port)
 
-    def serve(self, stream):
-        # type: (iostream.IOStream) -> Any
+    def serve(self, stream: iostream.IOStream) -> Any:
         raise NotImplementedError
 
-    def up(self):
-        # type: () -> None
+    def up(self) -> None:
         """Listen, on the previous port if there is one."""
         if not self.is_up:
             family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
@@ -94,26 +85,23 @@ class BrokerServer(BrokerNode):
             self._listener.handle_stream = lambda stream, address: self.serve(stream)
             self._listener.add_sockets(sockets)
 
-    def down(self):
-        # type: () -> None
+    def down(self) -> None:
         if self.is_up:
             self.is_up = False
             self._listener.stop()
         self.disconnect()
 
-    def disconnect(self):
-        # type: () -> None
+    def disconnect(self) -> None:
         """Close the open connections."""
         for connection in list(self.clients):
             connection.close()
         self.cluster.changed.notify_all()
 
 
-class AcceptedConnection(object):
+class AcceptedConnection:
     """Reads requests as they arrive. Like Kafka, it handles them one at a time."""
 
-    def __init__(self, broker, stream):
-        # type: (BrokerServer, iostream.IOStream) -> None
+    def __init__(self, broker: BrokerServer, stream: iostream.IOStream) -> None:
         broker.clients.append(self)
         broker.accepted += 1
         self.broker = broker
@@ -121,25 +109,21 @@ class AcceptedConnection(object):
         self.number = broker.accepted
         self.changed = locks.Condition()
         self.closed = False
-        self._calls = collections.deque()  # type: Deque[framing.Call[Request]]
+        self._calls: collections.deque[framing.Call[Request]] = collections.deque()
         stream.set_nodelay(True)
         stream.set_close_callback(lambda: IOLoop.current().add_callback(self._drain))
 
-    def run(self):
-        # type: () -> Any
+    def run(self) -> Any:
         return gen.multi([self._read(), self._handle()])
 
-    def receive(self, data):
-        # type: (bytes) -> framing.Call[Request]
+    def receive(self, data: bytes) -> framing.Call[Request]:
         return framing.parse_request(self.broker, data, IOLoop.current().time(), self.number)
 
-    def respond(self, call):
-        # type: (framing.Call[Request]) -> Any
+    def respond(self, call: framing.Call[Request]) -> Any:
         """Handle a request. The next one waits for the returned Future."""
         raise NotImplementedError
 
-    def fail(self, error):
-        # type: (Exception) -> None
+    def fail(self, error: Exception) -> None:
         """Close the connection after an invalid request, as Kafka does, or after a bug in the broker."""
         log.warning(
             "Embedded broker %d closed a connection: %s",
@@ -149,8 +133,7 @@ class AcceptedConnection(object):
         )
         self.close()
 
-    def close(self):
-        # type: () -> None
+    def close(self) -> None:
         if not self.closed:
             self.closed = True
             self.broker.clients.remove(self)
@@ -161,15 +144,13 @@ class AcceptedConnection(object):
             self.changed.notify_all()
 
     @gen.coroutine
-    def _drain(self):
-        # type: () -> Any
+    def _drain(self) -> Any:
         for _ in range(DRAIN_ITERATIONS):
             yield gen.moment
         self.close()
 
     @gen.coroutine
-    def _read(self):
-        # type: () -> Any
+    def _read(self) -> Any:
         try:
             while True:
                 (size,) = struct.unpack(">I", (yield self.stream.read_bytes(4)))
@@ -184,8 +165,7 @@ class AcceptedConnection(object):
             self.fail(error)
 
     @gen.coroutine
-    def _handle(self):
-        # type: () -> Any
+    def _handle(self) -> Any:
         try:
             while not self.closed:
                 yield self.respond(self._calls.popleft()) if self._calls else self.changed.wait()

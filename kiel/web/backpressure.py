@@ -1,10 +1,8 @@
 """Turns producer backpressure and retriable errors into HTTP 503 responses."""
 
-from __future__ import annotations
-
 import asyncio
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Dict, Optional, Type, Union
+from typing import TYPE_CHECKING, Any
 
 from tornado import web
 
@@ -33,14 +31,14 @@ class ProducingMixin(web.RequestHandler if TYPE_CHECKING else object):  # type: 
             status_code = UNAVAILABLE
         super().send_error(status_code, **kwargs)
 
-    def finish(self, chunk: Union[str, bytes, Dict[str, Any], None] = None) -> asyncio.Future[None]:
+    def finish(self, chunk: str | bytes | dict[str, Any] | None = None) -> asyncio.Future[None]:
         if self._is_full:
             # Set here, so that a custom error page has the header too.
             self.set_header("Retry-After", str(self.retry_after_seconds))
         return super().finish(chunk)
 
     def log_exception(
-        self, typ: Optional[Type[BaseException]], value: Optional[BaseException], tb: Optional[TracebackType]
+        self, typ: type[BaseException] | None, value: BaseException | None, tb: TracebackType | None
     ) -> None:
         if _is_retriable(value):
             # Tornado already logs each request, and there are many during an outage.
@@ -49,7 +47,7 @@ class ProducingMixin(web.RequestHandler if TYPE_CHECKING else object):  # type: 
             super().log_exception(typ, value, tb)
 
 
-def _is_retriable(error: Optional[BaseException]) -> bool:
+def _is_retriable(error: BaseException | None) -> bool:
     """Whether the same request may succeed later."""
     while isinstance(error, (ProduceError, TransactionAbortedError)) and isinstance(error.cause, Exception):
         error = error.cause

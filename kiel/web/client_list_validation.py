@@ -1,8 +1,7 @@
 """Validates the arguments that the health checks and metrics exporters share."""
 
-from __future__ import annotations
-
-from typing import Any, Dict, Iterable, Iterator, List, Protocol, Union
+from collections.abc import Iterable, Iterator
+from typing import Any, Protocol, Union
 
 from kiel import settings
 from kiel.clients.blocking import BlockingProducer
@@ -20,10 +19,10 @@ class ClientLike(Protocol):
     Type checkers know an application's clients from ``kiel/__init__.pyi``, whose classes do not derive from Client.
     """
 
-    def metrics(self) -> Dict[str, Any]: ...
+    def metrics(self) -> dict[str, Any]: ...
 
 
-def client_list(clients: Iterable[Any], requirement: str = "clients must be a list of") -> List[ClientOrStream]:
+def client_list(clients: Iterable[Any], requirement: str = "clients must be a list of") -> list[ClientOrStream]:
     """Return an exporter's `clients` as a list, or raise a ConfigurationError that starts with `requirement`."""
     found = any_client_list(clients, requirement)
     if any(isinstance(each, BlockingProducer) for each in found):
@@ -31,7 +30,7 @@ def client_list(clients: Iterable[Any], requirement: str = "clients must be a li
     return found
 
 
-def any_client_list(clients: Iterable[Any], requirement: str = "clients must be a list of") -> List[Any]:
+def any_client_list(clients: Iterable[Any], requirement: str = "clients must be a list of") -> list[Any]:
     """Like `client_list`, but also accept BlockingProducers."""
     text = "%s kiel clients and TopicStreams, " % requirement
     # Tornado passes the same object to every request, and the first one would exhaust an iterator.

@@ -1,12 +1,11 @@
 """Exports client metrics through OpenTelemetry."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import functools
 import weakref
-from typing import Any, Callable, Dict, Iterable, Iterator, List, MutableMapping, Optional, Tuple, Union
+from collections.abc import Callable, Iterable, Iterator, MutableMapping
+from typing import Any
 
 from tornado import ioloop
 
@@ -25,9 +24,9 @@ from kiel.web.stream.topic_stream import TopicStream
 log = escaping.logger(__name__)
 
 # The attributes that identify a time series
-Series = Tuple[Tuple[str, Union[str, int]], ...]
+Series = tuple[tuple[str, str | int], ...]
 
-Found = Dict[Instrument, List[Sample]]
+Found = dict[Instrument, list[Sample]]
 
 # How long a metric reader on another thread waits for the event loop, which may be blocked on that reader.
 COLLECT_SECONDS = 1.0 + metric_collector.LAG_SECONDS
@@ -58,8 +57,8 @@ class _Instruments:
     """One MeterProvider's instruments, shared by the clients of all event loops."""
 
     def __init__(self, library: Any, provider: Any) -> None:
-        self._groups: Dict[asyncio.AbstractEventLoop, _LoopClients] = {}
-        self._histograms: Dict[Instrument, Any] = {}
+        self._groups: dict[asyncio.AbstractEventLoop, _LoopClients] = {}
+        self._histograms: dict[Instrument, Any] = {}
         self._log_once = LogOnce(log)
         self._totals = {each: Total() for each in INSTRUMENTS if each.kind == COUNTER}
         meter = library.get_meter("kiel", __version__, provider)
@@ -90,7 +89,7 @@ class _Instruments:
         internal_api.durations(client).listeners.append(functools.partial(self._record, weakref.ref(client), name))
 
     def _record(
-        self, reference: weakref.ref[Client], name: str, what: str, which: Any, error: Optional[str], seconds: float
+        self, reference: weakref.ref[Client], name: str, what: str, which: Any, error: str | None, seconds: float
     ) -> None:
         client = reference()
         if client is None:
@@ -108,7 +107,7 @@ class _Instruments:
             text = "OpenTelemetry failed to record a duration (further errors are not logged): %s: %s"
             self._log_once.warning(text, type(error).__name__, exc.text_of(error))
 
-    def _observe(self, instrument: Instrument, observation: Callable[..., Any], _: object) -> List[Any]:
+    def _observe(self, instrument: Instrument, observation: Callable[..., Any], _: object) -> list[Any]:
         """The callback for a metric reader, which runs on any thread and observes the instruments in order."""
         if instrument is INSTRUMENTS[0]:
             for group in list(self._groups.values()):
@@ -137,8 +136,8 @@ class Total:
     """
 
     def __init__(self) -> None:
-        self._past: Dict[Series, float] = {}
-        self._now: Dict[_LoopClients, Dict[Series, float]] = {}
+        self._past: dict[Series, float] = {}
+        self._now: dict[_LoopClients, dict[Series, float]] = {}
 
     def take(self, group: _LoopClients, samples: Iterable[Sample], last: Iterable[Sample]) -> None:
         """Update the totals from the `samples` of open clients and the `last` samples of closed ones."""
@@ -159,7 +158,7 @@ class Total:
             for series in idle[:-MAX_INACTIVE_SERIES]:
                 del self._past[series]
 
-    def samples(self) -> List[Sample]:
+    def samples(self) -> list[Sample]:
         sums = dict(self._past)
         for now in self._now.values():
             for series, value in now.items():
@@ -179,8 +178,8 @@ class _LoopClients:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._named: Dict[str, ClientOrStream] = {}
-        self._closed: List[Tuple[str, ClientOrStream]] = []
+        self._named: dict[str, ClientOrStream] = {}
+        self._closed: list[tuple[str, ClientOrStream]] = []
         self.found: Found = {}
         self.last: Found = {}
         loop.call_soon(self._track_lag)
@@ -191,7 +190,7 @@ class _LoopClients:
             each.keep_refreshing()
         self._loop.call_later(LAG_POLL_SECONDS, self._track_lag)
 
-    def add(self, clients: Iterable[ClientOrStream]) -> Dict[str, ClientOrStream]:
+    def add(self, clients: Iterable[ClientOrStream]) -> dict[str, ClientOrStream]:
         """Add clients, and return the new ones by name."""
         self._retire_closed()
         known = {id(client) for client in self._named.values()}
@@ -214,7 +213,7 @@ class _LoopClients:
         await metric_collector.refresh_lag(self._named.values())
         self._take(*await futures.in_slices(self._gather()))
 
-    def _gather(self) -> Iterator[Tuple[Found, Found, int]]:
+    def _gather(self) -> Iterator[tuple[Found, Found, int]]:
         """Compute (``found``, ``last``, the number of closed clients in ``last``) in short steps."""
         self._retire_closed()
         found: Found = {}

@@ -1,10 +1,9 @@
 """Exports client metrics to Prometheus."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
-from typing import Any, Dict, Iterable, Iterator, List, Tuple
+from collections.abc import Iterable, Iterator
+from typing import Any
 
 from tornado import iostream, web
 
@@ -82,18 +81,18 @@ def _library() -> Any:
     return prometheus_client
 
 
-async def _scrape(clients: List[ClientOrStream], registry: Any, by_partition: bool) -> Iterator[bytes]:
+async def _scrape(clients: list[ClientOrStream], registry: Any, by_partition: bool) -> Iterator[bytes]:
     """Collect the metrics of the registry and the clients, and return an iterator that formats them in chunks."""
     library = _library()
     application_metrics = library.generate_latest(library.REGISTRY if registry is None else registry)
     await metric_collector.refresh_lag(clients)
-    named: Dict[str, ClientOrStream] = {}
+    named: dict[str, ClientOrStream] = {}
     metric_collector.add_names(named, clients)
     found = await futures.in_slices(metric_collector.gather(named, by_partition))
     return itertools.chain([application_metrics], texts(library, found))
 
 
-def texts(library: Any, found: Dict[Instrument, List[Sample]]) -> Iterator[bytes]:
+def texts(library: Any, found: dict[Instrument, list[Sample]]) -> Iterator[bytes]:
     """Yield the Prometheus text format in chunks that are quick to generate."""
     for instrument, samples in found.items():
         for start in range(0, len(samples), SAMPLES_PER_STEP):
@@ -106,10 +105,10 @@ def texts(library: Any, found: Dict[Instrument, List[Sample]]) -> Iterator[bytes
 class _Registry:
     """The minimal registry that prometheus-client needs to format metrics."""
 
-    def __init__(self, metrics: List[Any]) -> None:
+    def __init__(self, metrics: list[Any]) -> None:
         self._metrics = metrics
 
-    def collect(self) -> List[Any]:
+    def collect(self) -> list[Any]:
         return self._metrics
 
 
@@ -118,7 +117,7 @@ def name_of(instrument: Instrument) -> str:
     return instrument.name.replace(".", "_") + SUFFIXES.get(instrument.unit, "")
 
 
-def _metric(library: Any, instrument: Instrument, samples: List[Sample]) -> Any:
+def _metric(library: Any, instrument: Instrument, samples: list[Sample]) -> Any:
     name = name_of(instrument)
     metric = library.Metric(name, instrument.text, instrument.kind)
     for attributes, value in samples:
@@ -133,6 +132,6 @@ def _metric(library: Any, instrument: Instrument, samples: List[Sample]) -> Any:
     return metric
 
 
-def _bounds(histogram: Dict[str, Any]) -> List[Tuple[str, int]]:
+def _bounds(histogram: dict[str, Any]) -> list[tuple[str, int]]:
     buckets = [(str(bound), count) for bound, count in histogram["buckets"].items()]
     return buckets + [("+Inf", histogram["count"])]

@@ -9,6 +9,7 @@ import functools
 import logging
 import re
 import threading
+from typing import TYPE_CHECKING
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionClosedError, NoNodeError, RolledBackError, RuntimeInconsistency
@@ -19,7 +20,7 @@ from tornado.concurrent import Future
 
 from kiel import clock, escaping, futures
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Any, FrozenSet, Optional, Tuple  # noqa: F401
 
 log = escaping.logger(__name__)

@@ -2,11 +2,9 @@
 
 import bisect
 import zlib
+from collections.abc import Sequence
 
 from kiel.zookeeper.shares import split
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, List, Sequence, Text, Tuple  # noqa: F401
 
 # Points per member on the hash ring. More points balance the ring better, but take longer to compute.
 POINTS = 32
@@ -14,8 +12,7 @@ MASK = 0xFFFFFFFF
 HASH_MULTIPLIER = 0x9E3779B1
 
 
-def steady_allocator(members, partitions):
-    # type: (Sequence[Text], Sequence[Text]) -> Dict[Text, Dict[Text, List[int]]]
+def steady_allocator(members: Sequence[str], partitions: Sequence[str]) -> dict[str, dict[str, list[int]]]:
     """An `allocator_fn` that moves few partitions when members or partitions are added or removed.
 
     The members' partition counts differ by at most one. That includes topics that nobody reads, so pass ``topics=`` to
@@ -32,7 +29,7 @@ def steady_allocator(members, partitions):
     owners = [member for _, member in ring]
     least, more = divmod(len(partitions), len(members))
     counts = dict.fromkeys(members, 0)
-    assignments = {member: {} for member in members}  # type: Dict[Text, Dict[Text, List[int]]]
+    assignments: dict[str, dict[str, list[int]]] = {member: {} for member in members}
     for position, partition in sorted(_hash_all([(partition, partition) for partition in partitions])):
         while True:
             owner = owners[bisect.bisect(points, position) % len(points)]
@@ -46,7 +43,6 @@ def steady_allocator(members, partitions):
     return assignments
 
 
-def _hash_all(named):
-    # type: (List[Tuple[Text, Text]]) -> List[Tuple[int, Text]]
+def _hash_all(named: list[tuple[str, str]]) -> list[tuple[int, str]]:
     """Map [(name, item)] to [(32-bit hash, item)]. The hash is portable and spreads similar names apart."""
     return [(zlib.crc32(name.encode("utf-8")) * HASH_MULTIPLIER & MASK, what) for name, what in named]

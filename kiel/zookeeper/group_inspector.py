@@ -2,10 +2,13 @@
 
 import json
 import logging
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from kazoo.client import KazooState
 from kazoo.exceptions import KazooException, NoAuthError, NoNodeError
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel import clock, futures
 from kiel.exc import ClosedError, ConfigurationError, KielError, ZooKeeperError
@@ -13,11 +16,6 @@ from kiel.zookeeper import shares
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.secure_defaults import kazoo_options
 from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Mapping, Optional, Sequence, Union  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
 
 SESSION_SECONDS = 10.0
 
@@ -32,13 +30,12 @@ class AccessDenied(ZooKeeperError):
     """ZooKeeper denies a read with these credentials. Other groups may still be readable."""
 
 
-def _all(requests):
-    # type: (List[Future[Any]]) -> Future[List[Any]]
+def _all(requests: list[Future[Any]]) -> Future[list[Any]]:
     """Raise only the first error: concurrent requests fail for the same reason."""
     return gen.multi(requests, quiet_exceptions=KielError)
 
 
-class GroupInspector(object):
+class GroupInspector:
     """A read-only ZooKeeper client that connects on first use.
 
     :param zk_hosts: as for PartitionAllocator, like `zk_options`
@@ -46,8 +43,13 @@ class GroupInspector(object):
     :param max_log_level: kazoo's messages above this level are logged at this level
     """
 
-    def __init__(self, zk_hosts, zk_options, timeout_ms, max_log_level=logging.CRITICAL):
-        # type: (Union[str, Sequence[str]], Optional[Mapping[str, Any]], float, int) -> None
+    def __init__(
+        self,
+        zk_hosts: str | Sequence[str],
+        zk_options: Mapping[str, Any] | None,
+        timeout_ms: float,
+        max_log_level: int = logging.CRITICAL,
+    ) -> None:
         self._hosts, chroot = check_hosts(zk_hosts)
         self._root = chroot + "/kiel/groups"
         self._seconds = timeout_ms / 1000.0
@@ -61,20 +63,17 @@ class GroupInspector(object):
         except Exception as error:
             raise invalid_options(error) from None
 
-    def _state_changed(self, state, *_):
-        # type: (str, *object) -> None
+    def _state_changed(self, state: str, *_: object) -> None:
         self._is_connected = state == KazooState.CONNECTED
         self._state_change.ring()
 
     @futures.public_coroutine
-    def groups(self):
-        # type: () -> Any
+    def groups(self) -> Any:
         """Return the sorted group names."""
         names = yield self._children(self._root)
         return sorted(names)
 
-    def member_names(self, group):
-        # type: (str) -> Future[List[str]]
+    def member_names(self, group: str) -> Future[list[str]]:
         try:
             check_name("group", group)
         except ConfigurationError:
@@ -83,15 +82,14 @@ class GroupInspector(object):
         return self._children("%s/%s/members" % (self._root, group))
 
     @futures.public_coroutine
-    def members(self, group):
-        # type: (str) -> Any
+    def members(self, group: str) -> Any:
         """Return {member name: {topic: [owned partitions]}}, which is empty for an unknown group."""
         names = yield self.member_names(group)
         if not names:
             return {}
         root = "%s/%s" % (self._root, group)
         topics = yield self._children(root + "/owners")
-        found = {name: {} for name in names}  # type: Dict[str, Dict[str, List[int]]]
+        found: dict[str, dict[str, list[int]]] = {name: {} for name in names}
         for topic in sorted(topics):
             numbers = yield self._children("%s/owners/%s" % (root, topic))
             owners = yield _all([self._text("%s/owners/%s/%s" % (root, topic, number)) for number in numbers])
@@ -101,8 +99,7 @@ class GroupInspector(object):
         return found
 
     @futures.public_coroutine
-    def subscribed_partitions(self, group):
-        # type: (str) -> Any
+    def subscribed_partitions(self, group: str) -> Any:
         """Return the set of (topic, partition) in the group's partition list that a member may subscribe to."""
         root = "%s/%s" % (self._root, group)
         names = yield self.member_names(group)
@@ -121,8 +118,7 @@ class GroupInspector(object):
         return {(topic, number) for topic, number in tps if topic in topics}
 
     @gen.coroutine
-    def _text(self, path):
-        # type: (str) -> Any
+    def _text(self, path: str) -> Any:
         """Return a znode's data, or "" if it does not exist."""
         try:
             data, _ = yield self._request("get", path)
@@ -131,8 +127,7 @@ class GroupInspector(object):
         return (data or b"").decode("utf-8", "replace")
 
     @gen.coroutine
-    def _children(self, path):
-        # type: (str) -> Any
+    def _children(self, path: str) -> Any:
         try:
             names = yield self._request("get_children", path)
         except NoNodeError:
@@ -140,8 +135,7 @@ class GroupInspector(object):
         return names
 
     @gen.coroutine
-    def _request(self, method, path):
-        # type: (str, str) -> Any
+    def _request(self, method: str, path: str) -> Any:
         self._check_running()
         if not self._is_connected:
             yield self._connect()
@@ -157,8 +151,7 @@ class GroupInspector(object):
         return result
 
     @gen.coroutine
-    def _connect(self):
-        # type: () -> Any
+    def _connect(self) -> Any:
         if not self._is_started:
             self._is_started = True
             self._bridge.start()
@@ -176,19 +169,16 @@ class GroupInspector(object):
             yield self._state_change.wait(POLL_SECONDS)
             self._check_running()
 
-    def _check_running(self):
-        # type: () -> None
+    def _check_running(self) -> None:
         if self._is_stopped:
             raise ClosedError("cannot query ZooKeeper at %s: the client is closed" % self._hosts)
 
-    def abandon(self):
-        # type: () -> None
+    def abandon(self) -> None:
         """Close the session without waiting, which also works after the event loop has stopped."""
         if self._is_started:
             self._bridge.stop()
 
-    def stop(self):
-        # type: () -> Future[None]
+    def stop(self) -> Future[None]:
         """Close the session, and return a Future that resolves when it is closed."""
         self._is_stopped = True
         self._state_change.ring()

@@ -9,16 +9,13 @@ order, and calls ``tick`` at ``deadline``. Times are in seconds on a monotonic c
 """
 
 import collections
+from typing import AbstractSet
 
 from kiel.zookeeper.session import IN_DOUBT
 from kiel.zookeeper.transitions import HELD, TRANSITIONS
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    from typing import AbstractSet, Dict, FrozenSet, List, Optional, Set, Union  # noqa: F401
-
-    from kiel.type_aliases import TP  # noqa: F401
-
-    Actions = List[Union["Claim", "Adopt", "Revoke", "Release", "Lose"]]
+type Actions = list["Claim" | "Adopt" | "Revoke" | "Release" | "Lose"]
 
 # An unanswered claim is retried after this time, or at the next ``update``.
 RETRY_SECONDS = 1.0
@@ -31,38 +28,33 @@ Release = collections.namedtuple("Release", "tps")  # delete this member's owner
 Lose = collections.namedtuple("Lose", "tps has_expired")  # stop consuming immediately, without a commit
 
 
-class Membership(object):
+class Membership:
     """Keeps one state per partition. A revocation waits for the application for at most `drain_seconds`."""
 
-    def __init__(self, drain_seconds):
-        # type: (float) -> None
+    def __init__(self, drain_seconds: float) -> None:
         self._drain_seconds = drain_seconds
         # {state: its partitions}. All other partitions are unowned.
-        self._states = {state: set() for state, _ in TRANSITIONS if state != "unowned"}  # type: Dict[str, Set[TP]]
+        self._states: dict[str, set[TP]] = {state: set() for state, _ in TRANSITIONS if state != "unowned"}
         self._session = "lost"
-        self._assignment = frozenset()  # type: FrozenSet[TP]
-        self._claim = frozenset()  # type: FrozenSet[TP]  # the partitions of the only claim in flight
-        self._retry_at = None  # type: Optional[float]
-        self._drain_until = None  # type: Optional[float]
+        self._assignment: frozenset[TP] = frozenset()
+        self._claim: frozenset[TP] = frozenset()  # the partitions of the only claim in flight
+        self._retry_at: float | None = None
+        self._drain_until: float | None = None
         self.is_closing = False
 
-    def partitions(self, *states):
-        # type: (*str) -> FrozenSet[TP]
+    def partitions(self, *states: str) -> frozenset[TP]:
         """Return the partitions that are in any of these states."""
         return frozenset().union(*[self._states[state] for state in states])
 
-    def owned_among(self, tps):
-        # type: (AbstractSet[TP]) -> AbstractSet[TP]
+    def owned_among(self, tps: AbstractSet[TP]) -> AbstractSet[TP]:
         return tps & self._states["owned"]
 
     @property
-    def is_draining(self):
-        # type: () -> bool
+    def is_draining(self) -> bool:
         return bool(self._states["draining"])
 
     @property
-    def deadline(self):
-        # type: () -> Optional[float]
+    def deadline(self) -> float | None:
         """When ``tick`` is due, or None."""
         if self.is_closing or not self._is_session_usable:
             return None
@@ -74,14 +66,13 @@ class Membership(object):
 
     # -- events
 
-    def update(self, now, session, assignment, deleted):
-        # type: (float, str, FrozenSet[TP], AbstractSet[TP]) -> Actions
+    def update(self, now: float, session: str, assignment: frozenset[TP], deleted: AbstractSet[TP]) -> Actions:
         """Apply the state of the Session, the member's assignment, and the watch events for `deleted` owner znodes."""
         self._session = session
         self._assignment = assignment
         self._retry_at = None
         self._fire("znode deleted", deleted)
-        actions = []  # type: Actions
+        actions: Actions = []
         if session == "silent":
             self._fire("session silent", self.partitions(*self._states))
         elif session == "lost":
@@ -91,8 +82,7 @@ class Membership(object):
                 actions.append(Lose(held, has_expired=True))
         return actions + self._settle(now)
 
-    def claim_completed(self, now, claimed, unanswered):
-        # type: (float, FrozenSet[TP], FrozenSet[TP]) -> Actions
+    def claim_completed(self, now: float, claimed: frozenset[TP], unanswered: frozenset[TP]) -> Actions:
         """Apply the result of the Claim. Other members hold its remaining partitions."""
         refused = self._claim - claimed - unanswered
         self._claim = frozenset()
@@ -102,56 +92,49 @@ class Membership(object):
         new = self._fire("claim succeeded", claimed) - confirming
         lost = self._fire("claim refused", refused) & confirming
         self._fire("claim unanswered", unanswered)
-        actions = []  # type: Actions
+        actions: Actions = []
         if lost:
             actions.append(Lose(lost, has_expired=False))
         if new and not self.is_closing:
             actions.append(Adopt(new))
         return actions + self._settle(now)
 
-    def znodes_missing(self, now, tps):
-        # type: (float, FrozenSet[TP]) -> Actions
+    def znodes_missing(self, now: float, tps: frozenset[TP]) -> Actions:
         """The owner znodes of partitions that the member consumes do not exist, so it must claim them again."""
         self._fire("znode missing", tps)
         return self._settle(now)
 
-    def drained(self, now):
-        # type: (float) -> Actions
+    def drained(self, now: float) -> Actions:
         """The application has no unfinished work to wait for."""
         return self._settle(now, is_drained=True)
 
-    def revoked(self, now, tps):
-        # type: (float, FrozenSet[TP]) -> Actions
+    def revoked(self, now: float, tps: frozenset[TP]) -> Actions:
         releasing = self._fire("revoked", tps) & self._states["releasing"]
-        actions = [Release(releasing)] if releasing else []  # type: Actions
+        actions: Actions = [Release(releasing)] if releasing else []
         return actions + self._settle(now)
 
-    def released(self, now, tps):
-        # type: (float, FrozenSet[TP]) -> Actions
-        actions = [Adopt(frozenset())] if tps & self._states["releasing"] else []  # type: Actions
+    def released(self, now: float, tps: frozenset[TP]) -> Actions:
+        actions: Actions = [Adopt(frozenset())] if tps & self._states["releasing"] else []
         self._fire("released", tps)
         return actions + self._settle(now)
 
-    def tick(self, now):
-        # type: (float) -> Actions
+    def tick(self, now: float) -> Actions:
         return self._settle(now)
 
-    def close(self):
-        # type: () -> None
+    def close(self) -> None:
         """Stop following the assignment. The end of the session deletes the owner znodes."""
         self.is_closing = True
         self._fire("close", self.partitions("draining"))
 
     # -- transitions
 
-    def _fire(self, trigger, tps):
-        # type: (str, AbstractSet[TP]) -> FrozenSet[TP]
+    def _fire(self, trigger: str, tps: AbstractSet[TP]) -> frozenset[TP]:
         """Apply `trigger` to these partitions, and return those whose state lists it."""
         if not tps:
             return frozenset()
         by_state = {state: partitions & tps for state, partitions in self._states.items()}
         by_state["unowned"] = set(tps).difference(*by_state.values())
-        moved = set()  # type: Set[TP]
+        moved: set[TP] = set()
         for state, partitions in by_state.items():
             next_state = TRANSITIONS.get((state, trigger))
             if next_state is None:
@@ -164,12 +147,10 @@ class Membership(object):
         return frozenset(moved)
 
     @property
-    def _is_session_usable(self):
-        # type: () -> bool
+    def _is_session_usable(self) -> bool:
         return self._session != "lost" and self._session not in IN_DOUBT
 
-    def _settle(self, now, is_drained=False):
-        # type: (float, bool) -> Actions
+    def _settle(self, now: float, is_drained: bool = False) -> Actions:
         """Make the transitions that need no event, and return the actions that are due."""
         if not self.is_closing:
             self._fire("assigned", self._states["draining"] & self._assignment)
@@ -180,7 +161,7 @@ class Membership(object):
             self._drain_until = now + self._drain_seconds
         if not self._is_session_usable:
             return []
-        actions = []  # type: Actions
+        actions: Actions = []
         if self._drain_until is not None and (is_drained or now >= self._drain_until):
             self._drain_until = None
             actions.append(Revoke(self._fire("drained", self.partitions("draining"))))
@@ -190,15 +171,13 @@ class Membership(object):
             actions += self._start_claim(now)
         return actions
 
-    def _start_cleanup(self):
-        # type: () -> Actions
+    def _start_cleanup(self) -> Actions:
         if self.is_closing:
             return []
         tps = self._fire("clean up", self._states["uncertain"] - self._assignment)
         return [Release(tps)] if tps else []
 
-    def _start_claim(self, now):
-        # type: (float) -> Actions
+    def _start_claim(self, now: float) -> Actions:
         if self._retry_at is not None and now < self._retry_at:
             return []
         # A closing member still confirms its partitions, because it could not commit otherwise.

@@ -1,12 +1,10 @@
 """Completes ``zk_options``, because kazoo's own defaults accept any host's certificate and leave znodes writable."""
 
+from typing import Any
+
 from kazoo.security import CREATOR_ALL_ACL, READ_ACL_UNSAFE
 
-from kiel.exc import ConfigurationError
 from kiel.zookeeper.validation import invalid_options
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict  # noqa: F401
 
 _NO_HOST_NAME_CHECK = (
     "kazoo cannot verify ZooKeeper's host name on Python 2.7, so any certificate from a trusted CA would be accepted. "
@@ -14,8 +12,7 @@ _NO_HOST_NAME_CHECK = (
 )
 
 
-def kazoo_options(zk_options):
-    # type: (Any) -> Dict[str, Any]
+def kazoo_options(zk_options: Any) -> dict[str, Any]:
     """Return the arguments for KazooClient, or raise ConfigurationError."""
     try:
         options = dict(zk_options or {})

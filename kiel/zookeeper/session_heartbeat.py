@@ -16,48 +16,39 @@ from tornado.concurrent import Future
 
 from kiel import clock, futures
 from kiel.zookeeper.party import NO_VERSION
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Optional  # noqa: F401
-
-    from kiel.zookeeper.bridge import Response  # noqa: F401
-    from kiel.zookeeper.link import Link  # noqa: F401
+lazy from kiel.zookeeper.bridge import Response
+lazy from kiel.zookeeper.link import Link
 
 # Confirmations per session timeout. kazoo also pings, but does not report the responses.
 BEATS = 6
 
 
-class SessionHeartbeat(object):
+class SessionHeartbeat:
     """Writes to `path`, and reports each response to `link`. Call ``confirm`` after each new connection."""
 
-    def __init__(self, link, path):
-        # type: (Link, str) -> None
+    def __init__(self, link: Link, path: str) -> None:
         self._link = link
         self._path = path
         self._alarm = clock.Alarm(ioloop.IOLoop.current(), self._repeat)
 
-    def confirm(self):
-        # type: () -> Future[None]
+    def confirm(self) -> Future[None]:
         """Confirm the session now, and then periodically. The Future has this request's KazooException, if any."""
         # Only a response restarts the timer: kazoo does not detect a dead connection while requests keep coming.
         self._alarm.stop()
-        confirmed = Future()  # type: Future[None]
+        confirmed: Future[None] = Future()
         on_response = functools.partial(self._on_response, confirmed, self._link.session_id, clock.now())
         self._link.call("set", self._path, b"", NO_VERSION).add_done_callback(on_response)
         return confirmed
 
-    def stop(self):
-        # type: () -> None
+    def stop(self) -> None:
         self._alarm.stop()
 
-    def _repeat(self):
-        # type: () -> None
+    def _repeat(self) -> None:
         if self._link.has_session:
             # After a lasting failure the session is in doubt. The allocator then calls confirm() and reports the error.
             futures.keep_quiet(self.confirm())
 
-    def _on_response(self, confirmed, session_id, sent_at, write):
-        # type: (Future[None], Optional[int], float, Response) -> None
+    def _on_response(self, confirmed: Future[None], session_id: int | None, sent_at: float, write: Response) -> None:
         error = write.exception()
         if error is None or isinstance(error, (BadVersionError, NoNodeError)):
             futures.resolve(confirmed, None)

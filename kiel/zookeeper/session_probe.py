@@ -7,42 +7,38 @@ connections in the same way, and its sessions survive. Only a new client can tel
 
 import functools
 import logging
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from kazoo.client import KazooState
 from kazoo.exceptions import NoNodeError
 from tornado import ioloop
+lazy from tornado.concurrent import Future
 
 from kiel import clock
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.party import NO_VERSION
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Mapping, Optional  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
 # Two running KazooClients cannot share these arguments.
 UNSHARED_OPTIONS = ("client_id", "command_retry", "connection_retry", "handler")
 
 
-class SessionProbe(object):
+class SessionProbe:
     """Checks with temporary sessions whether an ephemeral znode still exists, and calls `on_ended` if it does not.
 
     `hosts` and `options` are as for Bridge.
     """
 
-    def __init__(self, hosts, options, on_ended):
-        # type: (str, Mapping[str, Any], Callable[[], None]) -> None
+    def __init__(self, hosts: str, options: Mapping[str, Any], on_ended: Callable[[], None]) -> None:
         self._hosts = hosts
         self._options = {name: value for name, value in options.items() if name not in UNSHARED_OPTIONS}
         self._on_ended = on_ended
         self._alarm = clock.Alarm(ioloop.IOLoop.current, self._connect)
-        self._bridge = None  # type: Optional[Bridge]
+        self._bridge: Bridge | None = None
         self._path = ""
         self._session_seconds = 0.0
 
-    def start(self, path, session_seconds):
-        # type: (str, float) -> None
+    def start(self, path: str, session_seconds: float) -> None:
         """Check `path` once per session timeout.
 
         The first check waits too, so that the other members have stalled before this one claims their partitions.
@@ -51,22 +47,18 @@ class SessionProbe(object):
         self._session_seconds = session_seconds
         self._alarm.set_in(session_seconds)
 
-    def stop(self):
-        # type: () -> None
+    def stop(self) -> None:
         self._alarm.stop()
         self.disconnect()
 
-    def disconnect(self):
-        # type: () -> None
+    def disconnect(self) -> None:
         """Close the temporary session in the background."""
         if self._bridge is not None:
             self._bridge.stop()
             self._bridge = None
 
-    def _connect(self):
-        # type: () -> None
-        def state_changed(state, *_):
-            # type: (str, *object) -> None
+    def _connect(self) -> None:
+        def state_changed(state: str, *_: object) -> None:
             if state == KazooState.CONNECTED:
                 # This write always fails. Unlike a read, it needs a quorum, so a lagging server cannot answer it.
                 write = bridge.call("set", self._path, b"", NO_VERSION)
@@ -79,8 +71,7 @@ class SessionProbe(object):
         bridge.start()
         self._bridge = bridge
 
-    def _checked(self, bridge, write):
-        # type: (Bridge, Future[Any]) -> None
+    def _checked(self, bridge: Bridge, write: Future[Any]) -> None:
         if bridge is not self._bridge:
             return
         self.disconnect()

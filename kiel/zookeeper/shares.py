@@ -1,13 +1,13 @@
 """Sharing partitions out among the members of a group: a pure function that each member computes by itself."""
 import collections
 import itertools
-
 import reprlib
+from typing import TYPE_CHECKING
 
 from kiel import awaitable_results, callback_errors, settings
 from kiel.exc import AllocationError, ConfigurationError
 
-if False:  # Python 2.7 has no typing module.
+if TYPE_CHECKING:
     from typing import Dict, List, Sequence  # noqa: F401
 
 # An error names no more partitions than this.

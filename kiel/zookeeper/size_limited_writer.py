@@ -1,16 +1,14 @@
 """Size checks for znodes that grow with the cluster. ZooKeeper silently disconnects on an oversized request."""
 
+from typing import Any
+
 from kazoo.exceptions import ConnectionClosedError, ConnectionLoss
 from tornado import gen
 
 from kiel import clock, escaping
 from kiel.exc import ZooKeeperError
 from kiel.log_once import LogOnce
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional  # noqa: F401
-
-    from kiel.zookeeper.link import Link  # noqa: F401
+lazy from kiel.zookeeper.link import Link
 
 log = escaping.logger(__name__)
 
@@ -25,21 +23,19 @@ WARNING_FRACTION = 0.75
 RETRY_SECONDS = 60.0
 
 
-class SizeLimitedWriter(object):
+class SizeLimitedWriter:
     """Writes one znode through the Link `link`. `what` describes its contents for error messages."""
 
-    def __init__(self, link, path, what):
-        # type: (Link, str, str) -> None
+    def __init__(self, link: Link, path: str, what: str) -> None:
         self._link = link
         self._path = path
         self._what = what
-        self._refused_size = None  # type: Optional[int]
-        self._retry_at = 0.0  # type: float
+        self._refused_size: int | None = None
+        self._retry_at: float = 0.0
         self._log_once = LogOnce(log)
 
     @gen.coroutine
-    def write(self, method, data, *arguments, **options):
-        # type: (str, bytes, *Any, **Any) -> Any
+    def write(self, method: str, data: bytes, *arguments: Any, **options: Any) -> Any:
         """Return the result of kazoo's `method` ("create" or "set"). Raise ZooKeeperError for oversized data."""
         size = len(data) + len(self._path) + FRAME_BYTES
         if self._refused_size is not None and size >= self._refused_size and clock.now() < self._retry_at:
@@ -48,7 +44,7 @@ class SizeLimitedWriter(object):
             self._log_once.warning("%s; attempting the write anyway", self._too_large(size))
         try:
             result = yield self._link.call(method, self._path, data, *arguments, **options)
-        except (ConnectionClosedError, ConnectionLoss):
+        except ConnectionClosedError, ConnectionLoss:
             if size <= MOST_BYTES:
                 raise
             self._refused_size = size
@@ -56,8 +52,7 @@ class SizeLimitedWriter(object):
             raise self._too_large(size)
         return result
 
-    def _too_large(self, size):
-        # type: (int) -> ZooKeeperError
+    def _too_large(self, size: int) -> ZooKeeperError:
         text = (
             "ZooKeeper node %s: %s take %d bytes; the limit is %d. Pass `topics` with only the topics that the group "
             "reads, or raise jute.maxbuffer on the servers"

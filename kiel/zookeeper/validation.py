@@ -2,18 +2,15 @@
 
 import numbers
 import re
+import reprlib
+from typing import Any
 
 from kazoo.hosts import collect_hosts
-import reprlib
 
 from kiel import escaping, settings
 from kiel.exc import ConfigurationError
 from kiel.log_once import warn_of_mistake
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, List, Tuple  # noqa: F401
-
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
@@ -24,21 +21,19 @@ MISPLACED_CHROOT = (
 )
 
 
-def has_misplaced_chroot(hosts):
-    # type: (str) -> bool
+def has_misplaced_chroot(hosts: str) -> bool:
     """Whether further servers seem to follow the chroot, as in "a:2181/kafka,b:2181/kafka"."""
     return "," in hosts.partition("/")[2]
 
 
-def check_hosts(given):
-    # type: (Any) -> Tuple[str, str]
+def check_hosts(given: Any) -> tuple[str, str]:
     """Return ("host:port,host:port", chroot or ""). kiel handles the chroot because kazoo would not create it."""
     try:
         hosts = ",".join(given) if isinstance(given, (list, tuple)) else given
         found, _ = collect_hosts(settings.text("zk_hosts", hosts))
         if isinstance(given, (list, tuple)) and any("/" in host for host in given[:-1]):
             raise ValueError("only the last one may have a chroot")
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         found = None
     if found is None:
         # Raised outside the except block: the original error quotes the value, which may be a misplaced secret.
@@ -53,23 +48,20 @@ def check_hosts(given):
     return hosts, slash + chroot.strip("/") if chroot.strip("/") else ""
 
 
-def each_server(zk_hosts):
-    # type: (str) -> List[str]
+def each_server(zk_hosts: str) -> list[str]:
     """Return a separate `zk_hosts` for each server, with the same chroot."""
     hosts, chroot = check_hosts(zk_hosts)
     return [host.strip() + chroot for host in hosts.split(",")]
 
 
-def invalid_options(error):
-    # type: (Exception) -> ConfigurationError
+def invalid_options(error: Exception) -> ConfigurationError:
     """Return the error for zk_options that kazoo rejects. It quotes no values, which include passwords."""
     unknown = re.search(r"unexpected keyword argument[^']*('\w+')", str(error))
     reason = "unknown argument " + unknown.group(1) if unknown else type(error).__name__
     return ConfigurationError("zk_options must be a dict of valid KazooClient arguments (%s)" % reason)
 
 
-def check_name(what, name):
-    # type: (str, str) -> str
+def check_name(what: str, name: str) -> str:
     """Return `name`, or raise ConfigurationError if it is not a valid znode name."""
     if not settings.text(what, name) or "/" in name or name in (".", "..") or min(name) < " ":
         raise ConfigurationError(
@@ -79,8 +71,7 @@ def check_name(what, name):
     return name
 
 
-def check_pairs(given):
-    # type: (Any) -> List[TP]
+def check_pairs(given: Any) -> list[TP]:
     """Return the (topic, partition) pairs as a list, or raise ConfigurationError."""
     if hasattr(given, "__iter__"):
         tps = list(given)

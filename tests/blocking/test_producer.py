@@ -83,7 +83,7 @@ def test_signal_handler_may_interrupt_any_line_of_produce_and_result(cluster, lo
                 if not produce_with_interrupt(producer, line, getattr(producer, action, stop)):
                     break
                 expected.append(line)
-            except (kiel.ClosedError, SystemExit):
+            except kiel.ClosedError, SystemExit:
                 assert action != "flush"
             except kiel.ProduceError as error:
                 assert action == "close" and isinstance(error.cause, kiel.ClosedError)

@@ -56,7 +56,7 @@ def test_plain_lines_are_independent_of_encoding_and_line_ending(line_ending, en
     text = line_ending.join(["first", "", "Zoë, 日本", "last"])
     for saved in (text, text + line_ending):
         found = values(saved.encode(encoding), encoding=None if "utf-8" in encoding else encoding)
-        assert found == [b"first", "Zoë, 日本".encode("utf-8"), b"last"]
+        assert found == [b"first", "Zoë, 日本".encode(), b"last"]
 
 
 @pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
@@ -106,14 +106,14 @@ def test_invalid_utf8_line_is_rejected_with_line_number():
     ((line, cause),) = found[3]
     assert line == 2
     assert all(fact in cause for fact in ("byte 0xeb after 'Zo'", "utf-8", "--encoding", "binary"))
-    assert values("Zoe\nZoë\n".encode("latin-1"), encoding="latin-1") == [b"Zoe", "Zoë".encode("utf-8")]
+    assert values("Zoe\nZoë\n".encode("latin-1"), encoding="latin-1") == [b"Zoe", "Zoë".encode()]
 
 
 def test_binary_encoding_keeps_bytes_unchanged():
     data = b"\xff\xfe\x00\x01\r\x80\nb\x00\r\n\xef\xbb\xbfc"
     assert values(data, encoding="binary") == [b"\xff\xfe\x00\x01\r\x80", b"b\x00\r", b"\xef\xbb\xbfc"]
-    found = read("é→".encode("utf-8") + b"\xff\n", encoding="binary", delimiter="→")
-    assert found[:2] == ([b"\xff"], ["é".encode("utf-8")])
+    found = read("é→".encode() + b"\xff\n", encoding="binary", delimiter="→")
+    assert found[:2] == ([b"\xff"], ["é".encode()])
 
 
 def test_truncated_utf16_character_rejects_only_last_line():
@@ -150,7 +150,7 @@ def test_invalid_json_lines_are_rejected_individually():
 def test_key_option_takes_record_key_from_json_field():
     rows = ['{"id": "é"}', '{"id": 7}', '{"id": 1.50}', '{"id": true}', '{"id": null}', '{"x": 1}', '{"id": {}}', "[]"]
     found = read("\n".join(rows), key="id")
-    assert found[1] == ["é".encode("utf-8"), b"7", b"1.50", b"true", None]
+    assert found[1] == ["é".encode(), b"7", b"1.50", b"true", None]
     assert found[0] == [row.encode("utf-8") for row in rows[:5]]
     assert found[3] == [
         (6, "missing the --key field: '{\"x\": 1}'"),

@@ -7,7 +7,7 @@ import pytest
 from kiel.cli.commands.records.offset_bounds import BEGINNING, END, OffsetBound, parse, parse_until
 from kiel.exc import ConfigurationError
 
-UTC = datetime.timezone.utc
+UTC = datetime.UTC
 
 
 @pytest.mark.parametrize(

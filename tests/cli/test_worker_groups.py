@@ -102,7 +102,7 @@ def test_consume_resumes_where_workers_have_stopped(shell, kiel_cluster):
 def test_operator_sees_the_lag_replays_from_a_time_and_deletes_the_group(kafka, kiel_cli):
     name = "operated-workers"
     kafka.create_topic(name, 1)
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     records = [{"message": b"%d" % age, "timestamp": now - datetime.timedelta(hours=age)} for age in (3, 1, 0)]
     produce_raw_records(kafka, name, records[:2])
     assert run_worker(kafka.bootstrap, 2, name, name) == [3, 1]

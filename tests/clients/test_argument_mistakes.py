@@ -82,8 +82,8 @@ class Parsing(pydantic.BaseModel):
     "given, advice",
     [(each, "Json(%s)" % each.__name__) for each in (Order, Model, Struct, Pair, Typed)]
     + [
-        (pydantic.RootModel[typing.List[int]], "Json(RootModel"),
-        (typing.List[Order], "Json(typing.List["),
+        (pydantic.RootModel[list[int]], "Json(RootModel"),
+        (list[Order], "Json(typing.List["),
         (typing.Optional[int], "type annotation"),
         (nested_message(), "Protobuf(registry, Order)"),
         (StringDeserializer, "StringDeserializer(...)"),
@@ -178,7 +178,7 @@ def test_default_serializer_refuses_nan(message):
     [
         (NOW * 1000, NOW * 1000),
         (NOW * 1000 + 0.9, NOW * 1000),
-        (datetime.datetime(1970, 1, 1, 0, 0, 5, tzinfo=datetime.timezone.utc), 5000),
+        (datetime.datetime(1970, 1, 1, 0, 0, 5, tzinfo=datetime.UTC), 5000),
         (copied_timestamp(0), 0),
         (copied_timestamp(NOW), NOW),
     ],
@@ -200,7 +200,7 @@ def test_timestamp_is_stored(kiel_cluster, given, stored):
         (NOW + 0.5, "not seconds"),
         (NOW * 10**6, "microseconds or nanoseconds"),
         (NOW * 10**9, "microseconds or nanoseconds"),
-        (datetime.datetime(1960, 1, 1, tzinfo=datetime.timezone.utc), "before 1970"),
+        (datetime.datetime(1960, 1, 1, tzinfo=datetime.UTC), "before 1970"),
     ],
 )
 def test_implausible_timestamp_is_refused(given, problem):

@@ -22,7 +22,7 @@ WARNING = "DNS or a proxy does not lead that address to another broker"
 REFUSED_SECONDS = 20
 
 
-class Name(object):
+class Name:
     """An ``address_map`` for the second broker's address."""
 
     def __init__(self, kafka):

@@ -12,7 +12,7 @@ REFUSED = errors.named("NOT_ENOUGH_REPLICAS").code
 WARNING = " has been refused for "
 
 
-class Timeline(object):
+class Timeline:
     def __init__(self):
         self.now = 0.0
         self.tracker = RefusalTracker({})

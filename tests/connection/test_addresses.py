@@ -31,7 +31,7 @@ class FaultyPeer(tcpserver.TCPServer):
     """A server that accepts connections, and then either never responds or closes them."""
 
     def __init__(self, closes_connection, host="127.0.0.1"):
-        super(FaultyPeer, self).__init__()
+        super().__init__()
         self.closes_connection = closes_connection
         self.streams = []
         (listener,) = netutil.bind_sockets(0, host)
@@ -89,8 +89,10 @@ def test_close_cancels_tcp_connect_in_progress(monkeypatch):
 @pytest.mark.parametrize("closes_connection", [True, False])
 @on_loop()
 def test_connect_tries_next_address_after_failed_handshake(monkeypatch, closes_connection):
-    with ScriptedBroker() as broker, FaultyPeer(closes_connection) as peer, resolving_to(
-        monkeypatch, peer.address, broker.address
+    with (
+        ScriptedBroker() as broker,
+        FaultyPeer(closes_connection) as peer,
+        resolving_to(monkeypatch, peer.address, broker.address),
     ):
         opened = yield connect(broker)
         assert opened.peer[1][1] == broker.port and len(peer.streams) == 1
@@ -100,8 +102,10 @@ def test_connect_tries_next_address_after_failed_handshake(monkeypatch, closes_c
 
 @on_loop()
 def test_connect_falls_back_to_ipv4_when_ipv6_handshake_stalls(monkeypatch):
-    with ScriptedBroker() as broker, FaultyPeer(False, "::1") as peer, resolving_to(
-        monkeypatch, peer.address, broker.address
+    with (
+        ScriptedBroker() as broker,
+        FaultyPeer(False, "::1") as peer,
+        resolving_to(monkeypatch, peer.address, broker.address),
     ):
         opened = yield connect(broker)
         assert opened.peer[0] == socket.AF_INET

@@ -27,7 +27,7 @@ SUCCESS = {"socks5": b"\x05\x00" + SOCKS_SUCCESS, "http": b"HTTP/1.0 200 OK\r\nV
 SCHEMES = pytest.mark.parametrize("scheme", sorted(SUCCESS))
 
 
-class RecordedStream(object):
+class RecordedStream:
     """Serves `replies`, and then closes."""
 
     def __init__(self, replies):
@@ -60,7 +60,7 @@ class ScriptedProxy(tcpserver.TCPServer):
     """Sends `reply` after the first request, and then does `then`: "close", "wait" or "repeat"."""
 
     def __init__(self, scheme, reply, then):
-        super(ScriptedProxy, self).__init__()
+        super().__init__()
         self._reply = reply
         self._then = then
         self.requests = []

@@ -15,7 +15,7 @@ from tests.support.waiting import failure, until
 pytestmark = pytest.mark.real_time
 
 
-class FirstLookupHangs(object):
+class FirstLookupHangs:
     """A getaddrinfo whose first lookup of "kafka.test" fails once ``released`` is set."""
 
     def __init__(self):

@@ -19,7 +19,7 @@ from tests.support.secrets import WRONG_PASSWORD, found_in
 pytestmark = [pytest.mark.kafka, pytest.mark.slow, pytest.mark.real_time]
 
 
-class Stores(object):
+class Stores:
     def __init__(self, directory):
         self.authority = Authority(str(directory))
         self.server = self.authority.issue("server")

@@ -29,7 +29,7 @@ def authority(tmpdir_factory):
     return Authority(str(tmpdir_factory.mktemp("certificates")))
 
 
-class Pair(object):
+class Pair:
     """A BrokerStream that reads 100 bytes at a time, and its peer."""
 
     def __init__(self):

@@ -5,7 +5,7 @@ from kiel.consuming.consume_call import MAX_READERS_PER_CHECK, ConsumeTimeout, F
 from kiel.consuming.partition import FETCHES, POSITIONS
 
 
-class Clock(object):
+class Clock:
     def __init__(self, monkeypatch):
         self.time = 100.0
         monkeypatch.setattr(consume_call.clock, "now", lambda: self.time)
@@ -68,7 +68,7 @@ def test_short_timeout_is_extended_for_the_first_fetch(monkeypatch):
     assert call.remaining() == 0
 
 
-class Reader(object):
+class Reader:
     """A fake partition reader that counts reads of ``awaits``."""
 
     def __init__(self):

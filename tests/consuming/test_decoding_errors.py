@@ -80,7 +80,7 @@ def test_interrupt_propagates_and_keeps_the_records(monkeypatch, interrupt):
 def test_zstd_allocation_failure_is_not_corruption(monkeypatch):
     zstandard = pytest.importorskip("zstandard")
 
-    class Exhausted(object):
+    class Exhausted:
         def decompressobj(self):
             return self
 

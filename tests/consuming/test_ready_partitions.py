@@ -19,7 +19,7 @@ class CountingSet(frozenset):
 
     def __contains__(self, item):
         self.count += 1
-        return super(CountingSet, self).__contains__(item)
+        return super().__contains__(item)
 
 
 def test_ready_partitions_rotate_without_scanning_all_on_each_turn():

@@ -39,7 +39,7 @@ def test_transient_deserializer_error_skips_no_record(logbook, error):
 
 
 @pytest.mark.parametrize(
-    "error", [httpclient.HTTPClientError(404), web.HTTPError(599), OSError(errno.ENOENT, "schema"), IOError("bad gzip")]
+    "error", [httpclient.HTTPClientError(404), web.HTTPError(599), OSError(errno.ENOENT, "schema"), OSError("bad gzip")]
 )
 def test_http_404_and_file_errors_are_not_transient(error):
     assert not is_transient(error)

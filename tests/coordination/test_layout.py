@@ -1,7 +1,6 @@
 """The packages of kiel/coordination/ stay apart. tests/test_house.py checks kiel's top-level packages."""
 
 import ast
-import io
 import os
 import re
 
@@ -20,7 +19,7 @@ SHARED_MODULES = {"error_pacing", "partition_lists", "subscription"}
 
 
 def read(path):
-    with io.open(path, encoding="utf-8") as source:
+    with open(path, encoding="utf-8") as source:
         return source.read()
 
 

@@ -227,7 +227,7 @@ class Deduplicating(kiel.ManagedConsumer):
 
     @gen.coroutine
     def consume(self, topic):
-        values = yield super(Deduplicating, self).consume(topic)
+        values = yield super().consume(topic)
         new = [each for each in values if each not in self.seen]
         self.seen = self.seen.union(new)
         raise gen.Return(new)

@@ -6,7 +6,7 @@ from kiel.coordination.subscription import Subscription
 from kiel.protocol import errors
 
 
-class Metadata(object):
+class Metadata:
     """A fake Cluster for a Subscription. `topics` is {topic: (topic id or None, partition count)}."""
 
     def __init__(self, **topics):

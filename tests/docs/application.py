@@ -14,7 +14,7 @@ class StopConsuming(Exception):
     """Raised by a handler to exit an infinite loop."""
 
 
-class Application(object):
+class Application:
     """Supplies the names that code blocks use. It is truthy until it has handled at least three records."""
 
     def __init__(self, brokers, zookeeper="localhost:2181"):

@@ -5,11 +5,9 @@ import errno
 import fcntl
 import os
 import signal
-import socket
 import sys
 import threading
 
-import six
 from six.moves import http_client, queue
 
 from kiel.testing.state.share_group import ShareGroup
@@ -23,7 +21,7 @@ PARTITIONS = 0, 1
 WITH_SIGINT = "import os, signal, sys; signal.signal(signal.SIGINT, signal.SIG_DFL); os.execvp('env', sys.argv[1:])"
 
 
-class Requests(object):
+class Requests:
     """Sends HTTP requests in order, in a thread, once the service listens."""
 
     def __init__(self, port):
@@ -52,12 +50,12 @@ class Requests(object):
             try:
                 connection.request(method, path + "?" + arguments, arguments if method == "POST" else None, headers)
                 connection.getresponse().read()
-            except (socket.error, http_client.HTTPException):
+            except OSError, http_client.HTTPException:
                 return False
         return True
 
 
-class RunningService(object):
+class RunningService:
     def __init__(self, listing, cluster, zookeeper):
         self.listing = listing
         self.cluster = cluster
@@ -170,7 +168,7 @@ class RunningService(object):
         with open(os.path.join(self._server.directory, "running")) as lock:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except IOError as error:
+            except OSError as error:
                 if error.errno != errno.EWOULDBLOCK:
                     raise
                 return False

@@ -40,7 +40,7 @@ REPLACES_WORKER = "the host starts a new worker"
 EXISTING = "docs/existing_application.rst"
 
 
-class Listing(object):
+class Listing:
     """A service that is made of one or more listings.
 
     :param sources: the parts of service.py, or {file name: its parts}. A part is the reader's code, or (page, text)

@@ -254,7 +254,7 @@ def test_async_iterator_example_handles_each_record_once(application, code):
 
 @with_blocks("docs/consuming.rst", "give_back")
 def test_give_back_example_redelivers_records_after_handler_error(application, code, caplog):
-    failures = [IOError("the database is away")]
+    failures = [OSError("the database is away")]
 
     async def handle(event):
         if len(application.handled) == 1 and failures:
@@ -381,7 +381,7 @@ def test_round_robin_example_uses_each_partition_in_turn(application, kiel_clust
 def test_external_offset_store_example_saves_total_and_next_offset(trimmed_application, code, logbook):
     application = trimmed_application
 
-    class Store(object):
+    class Store:
         total = 0
 
         async def next_offset(self, tp):

@@ -130,7 +130,7 @@ def test_give_back_loses_no_records_on_crash_or_rebalance(trial):
         async def handle(amount):
             await member.wait_for_io()
             if next(calls) % 29 == 0:
-                raise IOError("the database is unavailable")
+                raise OSError("the database is unavailable")
             handled.add(amount)
 
         consumer = kiel.ManagedConsumer(member.trial.cluster.brokers, "billing", ["events"])

@@ -3,9 +3,9 @@
 import contextlib
 import json
 import sqlite3
+from urllib.parse import urlencode
 
 import pytest
-from urllib.parse import urlencode
 from tornado import concurrent, gen, httpclient, httpserver, testing
 
 import kiel
@@ -21,7 +21,7 @@ HEALTHY = {"lag": 0, "problems": []}
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
 
-class Service(object):
+class Service:
     def __init__(self, cluster, zookeeper, *replacements):
         self.shop = shop_example.load(*replacements)(cluster.brokers, zookeeper.hosts, ":memory:")
         listener, self._port = testing.bind_unused_port()

@@ -160,7 +160,7 @@ def test_loop_survives_errors_of_the_handler_and_the_consumer(kiel_cluster, logb
     def handle(order):
         attempts.append(order)
         if attempts == [0, 1]:
-            raise IOError("the database is unavailable")
+            raise OSError("the database is unavailable")
 
     consumer = kiel.SingleConsumer(kiel_cluster.brokers)
     yield consumer.connect()

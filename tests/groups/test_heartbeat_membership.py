@@ -34,7 +34,7 @@ def error(name):
     return errors.exception(errors.named(name).code)
 
 
-class MachineDriver(object):
+class MachineDriver:
     def __init__(self):
         self.machine = HeartbeatMembership(SETTINGS, "me")
         self.now = 0

@@ -349,7 +349,7 @@ def test_group_lag_matches_kafka_tool_and_inactive_group_is_reset_and_deleted(ka
         error = yield failure(call())
         assert isinstance(error, kiel.UsageError) and "active member" in str(error)
     yield member.close()
-    past = datetime.datetime(2020, 1, 1, tzinfo=datetime.timezone.utc)
+    past = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
     for options, offset in (
         (dict(to=Admin.BEGINNING), 0),
         (dict(to=Admin.END), 10),

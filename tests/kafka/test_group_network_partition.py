@@ -23,7 +23,7 @@ SESSION_SECONDS = 6  # seconds
 EXTRA_SECONDS = 1
 
 
-class NetworkPartitionTrial(object):
+class NetworkPartitionTrial:
     """Two members of a consumer group. The member named "far" is isolated from ``cut_at`` until ``restored_at``.
 
     ``assignment`` is its set of partitions at ``cut_at``. ``events`` lists the deliveries, in group_log.py's format.
@@ -153,7 +153,7 @@ class CoordinatorTrial(NetworkPartitionTrial):
         self._addresses = {"near": servers.bootstrap, "far": servers.relayed_bootstrap}
         self._by_broker = servers.relays()
         self._assignor = assignor
-        super(CoordinatorTrial, self).__init__(servers, assignor.name, list(self._by_broker.values()))
+        super().__init__(servers, assignor.name, list(self._by_broker.values()))
 
     def _consumer(self, name):
         return kiel.ManagedConsumer(
@@ -176,7 +176,7 @@ class ZooKeeperTrial(NetworkPartitionTrial):
         self._servers = servers
         relay = Relay(zookeeper.port)
         self._addresses = {"near": zookeeper.address, "far": "127.0.0.1:%d" % relay.port}
-        super(ZooKeeperTrial, self).__init__(servers, "zookeeper", [relay])
+        super().__init__(servers, "zookeeper", [relay])
 
     def _consumer(self, name):
         return kiel.GroupedConsumer(

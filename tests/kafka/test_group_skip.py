@@ -103,7 +103,7 @@ def test_skip_needs_only_read_permission_and_survives_a_rebalance(version, group
         for group in groups.split():
             first = start_member(group)
             command = "kiel groups skip %s orders:0=2" % group
-            block_until(lambda: command in read(group + ".log"), 90)  # noqa: B023
+            block_until(lambda: command in read(group + ".log"), 90)
             if group == "managed":
                 status, _, err = skip(group, 2)
                 assert status == 1 and "Read permission on group managed.kiel-skip" in err
@@ -125,7 +125,7 @@ def test_skip_needs_only_read_permission_and_survives_a_rebalance(version, group
             first.terminate()
             status, _, err = skip(group, 4)
             assert status == 0, err
-            block_until(lambda: "5" in read(group + ".out"), 60)  # noqa: B023
+            block_until(lambda: "5" in read(group + ".out"), 60)
             second.terminate()
             assert (first.wait(), second.wait()) == (0, 0), read(group + ".log")
             assert read(group + ".out").split() == ["0", "1", "3", "5"]

@@ -59,7 +59,7 @@ ioloop.IOLoop.current().run_sync(main)
 """
 
 
-class Deploy(object):
+class Deploy:
     def __init__(self, *arguments):
         self._arguments = json.dumps(arguments)
         self.members = []

@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 class OriginalConsumer(clients.GroupedConsumer):
     def __init__(self, *arguments, **options):
-        super(OriginalConsumer, self).__init__(*arguments, **options)
+        super().__init__(*arguments, **options)
         self.coordinator_id = None
         self.calls = collections.Counter()
 
@@ -43,7 +43,7 @@ class OriginalConsumer(clients.GroupedConsumer):
     def determine_offsets(self, topic, start=None):
         self.calls["offsets"] += 1
         yield self.check_topic(topic)
-        yield super(OriginalConsumer, self).determine_offsets(topic, start)
+        yield super().determine_offsets(topic, start)
 
     @gen.coroutine
     def determine_coordinator(self):
@@ -57,7 +57,7 @@ class OriginalConsumer(clients.GroupedConsumer):
     @gen.coroutine
     def commit_offsets(self, metadata=None):
         self.calls["commit"] += 1
-        yield super(OriginalConsumer, self).commit_offsets(metadata)
+        yield super().commit_offsets(metadata)
 
     def handle_offset_fetch_response(self, response):
         codes = [partition.error_code for topic in response.topics for partition in topic.partitions]

@@ -47,7 +47,7 @@ class VersionChangeTrial(Trial):
     """
 
     def __init__(self, servers, directory, settings, before, after):
-        super(VersionChangeTrial, self).__init__(servers, directory, SEED, settings)
+        super().__init__(servers, directory, SEED, settings)
         self._before = before
         self._after = after
         # The offsets and commit metadata after all records were handled, before the rollback

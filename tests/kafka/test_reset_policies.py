@@ -32,7 +32,7 @@ class OldBroker(OldKafka):
 
     def __init__(self, zookeeper):
         config = dict(RETENTION, **{"num.partitions": 1, "delete.topic.enable": "true"})
-        super(OldBroker, self).__init__("0.9.0.1", zookeeper.address, config)
+        super().__init__("0.9.0.1", zookeeper.address, config)
 
     def create_topic(self, name):
         block_until(lambda: (admin.topics_of(self.port, name) or {}).get(name), 60)

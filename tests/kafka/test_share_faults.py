@@ -19,7 +19,7 @@ async def test_no_job_is_lost_when_workers_and_a_broker_are_killed(queue, rounds
     for number in range(rounds):
         await pool.enqueue(500)
         for remaining in 450, 400:
-            await until(lambda: len(pool.finished()) >= pool.jobs - remaining)  # noqa: B023
+            await until(lambda: len(pool.finished()) >= pool.jobs - remaining)
             pool.replace_oldest()
         leader = (await queue.admin.describe_topics(queue.topic))[queue.topic].partitions[number % 2].leader
         queue.cluster.kill(leader)

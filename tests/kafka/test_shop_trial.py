@@ -52,7 +52,7 @@ def count_faults(numbers, total):
     return Counts(len(set(range(total)) - set(numbers)), len(numbers) - len(set(numbers)), reordered)
 
 
-class Trial(object):
+class Trial:
     """Order N goes to partition N % PARTITIONS."""
 
     def __init__(self, brokers, zookeeper, database, *options):
@@ -164,7 +164,7 @@ class Trial(object):
         raise gen.Return(text % (total, max(delays), billing_stall, len(backlog), catch_up))
 
 
-class Browsers(object):
+class Browsers:
     """They arrive on schedule at one of ``ports``, follow the redirect, and retry a failed order with its id."""
 
     def __init__(self, ports):
@@ -215,7 +215,7 @@ class Browsers(object):
                 status, location, content = yield self._request(port, b"POST /orders", b"item=tea&id=%d" % number)
                 while status in (303, 204):
                     status, _, content = yield self._request(port, b"GET " + location)
-            except IOError:
+            except OSError:
                 assert port not in self.ports, "only the killed process may drop a connection"
                 status = None
         assert json.loads(content) == {"id": str(number), "item": "tea", "total": 10}

@@ -19,7 +19,7 @@ from tests.support.zookeeper import LONG_SESSION_MS
 pytestmark = [pytest.mark.kafka, pytest.mark.parametrize("auto_creates", [True, False])]
 
 
-class Trial(object):
+class Trial:
     """The group reads the topic ``own``. Another team has the topics ``others``."""
 
     def __init__(self, kafka, topics, zk_hosts):

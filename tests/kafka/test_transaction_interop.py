@@ -11,7 +11,7 @@ from tests.support.consuming import gathered
 
 pytest.importorskip("confluent_kafka")
 
-from tests.support.foreign_transactions import JavaTransactions, LibrdkafkaTransactions  # noqa: E402
+from tests.support.foreign_transactions import JavaTransactions, LibrdkafkaTransactions
 
 pytestmark = [pytest.mark.release, pytest.mark.kafka]
 
@@ -45,7 +45,7 @@ OPEN_STEPS = [("a", "begin"), ("a", 12), ("b", "begin"), ("b", 13), ("b", "commi
 GROUPS_TOOL = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
 
 
-class KielTransactions(object):
+class KielTransactions:
     """kiel producers by transactional id, with the interface of the classes in tests.support.foreign_transactions."""
 
     def __init__(self, servers):

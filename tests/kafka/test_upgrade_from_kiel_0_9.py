@@ -105,7 +105,7 @@ def kiel_0_9():
     return cache.entry("kiel-0.9.3", install)
 
 
-class Group(object):
+class Group:
     """The consumer group "billing", its member processes, and an operator's terminal."""
 
     def __init__(self, broker, home):

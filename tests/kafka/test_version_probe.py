@@ -50,7 +50,7 @@ class SecuredKafka(OldKafka):
     """Has a TLS listener, whose client has no ACLs."""
 
     def __init__(self, zookeeper, authority, jvm):
-        super(SecuredKafka, self).__init__(OLD, zookeeper, jvm=jvm)
+        super().__init__(OLD, zookeeper, jvm=jvm)
         (self.tls_port,) = free_ports(1)
         self.config = {
             "listeners": "PLAINTEXT://127.0.0.1:%d,SSL://127.0.0.1:%d" % (self.port, self.tls_port),

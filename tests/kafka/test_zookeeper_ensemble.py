@@ -34,7 +34,7 @@ def ensemble():
         yield started
 
 
-class EnsembleTrial(object):
+class EnsembleTrial:
     """Runs a consumer group while server `number` of the ensemble fails and is repaired.
 
     ``events`` lists the assignments and deliveries, in group_log.py's format. A subclass defines the fault with
@@ -151,7 +151,7 @@ class IsolatedServerTrial(EnsembleTrial):
     survivors = ("near-1", "near-2", "roaming")
 
     def __init__(self, *arguments):
-        super(IsolatedServerTrial, self).__init__(*arguments)
+        super().__init__(*arguments)
         self._relay = Relay(self._ensemble.peers[self.number].port)
 
     def _members(self):
@@ -178,7 +178,7 @@ class IsolatedServerTrial(EnsembleTrial):
     @gen.coroutine
     def stop(self):
         self._ensemble.rejoin()
-        yield super(IsolatedServerTrial, self).stop()
+        yield super().stop()
         yield self._relay.close()
 
 
@@ -190,7 +190,7 @@ class IsolatedAndStalledServerTrial(IsolatedServerTrial):
 
     @gen.coroutine
     def _inject_fault(self):
-        yield super(IsolatedAndStalledServerTrial, self)._inject_fault()
+        yield super()._inject_fault()
         peer = self._ensemble.peers[self.number]
         yield gen.sleep(0.8 * SESSION_SECONDS)
         peer.pause()

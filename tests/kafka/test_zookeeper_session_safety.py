@@ -23,7 +23,7 @@ def ensemble():
         yield started
 
 
-class Observer(object):
+class Observer:
     """Collects the ``events`` of the member processes."""
 
     def __init__(self, flow, members):

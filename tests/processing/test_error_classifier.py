@@ -42,7 +42,7 @@ def in_except_block(inner):
     try:
         throw(inner)
     except Exception:
-        raise RuntimeError("wrapped")  # noqa: B904  (the implicit chain is the subject)
+        raise RuntimeError("wrapped")
 
 
 def in_context_manager(inner):
@@ -51,7 +51,7 @@ def in_context_manager(inner):
         try:
             yield
         except Exception:
-            raise RuntimeError("wrapped")  # noqa: B904  (the implicit chain is the subject)
+            raise RuntimeError("wrapped")
 
     with translated():
         throw(inner)

@@ -219,10 +219,10 @@ def test_event_loop_lag_does_not_postpone_a_deadline():
 
 
 def test_slow_postponement_is_not_taken_for_another_block():
-    class Producer(object):
+    class Producer:
         delivery_timeout_ms = 1000 * TIMEOUT
 
-    class Unsent(object):
+    class Unsent:
         total = 1
 
     calls = []

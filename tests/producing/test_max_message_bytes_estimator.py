@@ -16,7 +16,7 @@ from tests.support.waiting import failure
 MESSAGE_TOO_LARGE = 10
 
 
-class SizeLimitHandler(object):
+class SizeLimitHandler:
     """A produce handler that rejects batches over ``limit`` bytes. ``accepted`` and ``rejected`` list batch sizes."""
 
     def __init__(self, limit, message=None):

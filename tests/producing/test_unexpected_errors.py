@@ -19,7 +19,7 @@ from tests.support.transaction_helpers import close_and_check, connected_produce
 VALUES = [b"%d" % number for number in range(6)]
 
 
-class Fault(object):
+class Fault:
     """Makes a function raise `error` once."""
 
     def __init__(self, error, monkeypatch):

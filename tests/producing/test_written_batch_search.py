@@ -57,7 +57,7 @@ def test_log_search_recovers_offsets_of_batches_with_lost_responses(response):
 @pytest.mark.parametrize("error", [AttributeError, MemoryError])
 @on_loop()
 def test_search_is_repeated_after_an_unexpected_error(error, monkeypatch, logbook):
-    class BrokenOnce(object):
+    class BrokenOnce:
         def batches(self, span):
             monkeypatch.setattr(written_batch_search, "records", records)
             raise error("planted")

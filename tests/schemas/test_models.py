@@ -4,12 +4,11 @@ import dataclasses
 import datetime
 import decimal
 import json
-from typing import Dict, List, Optional, Union
+from typing import Annotated, Dict, List, Optional, Union
 
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import Annotated
 
 import kiel
 from kiel.schemas import Avro, Json, JsonSchema

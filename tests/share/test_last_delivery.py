@@ -241,7 +241,7 @@ async def test_restarts_during_an_outage_do_not_exhaust_backlog_deliveries(queue
         consumer = await queue.consumer()
         end = clock.now() + 3
         processing = consumer.process(fail, concurrency=2, circuit_breaker_threshold=2, backoff_ms=1000)
-        await until(lambda: clock.now() > end)  # noqa: B023
+        await until(lambda: clock.now() > end)
         await asyncio.gather(consumer.close(), processing)
     counts = [count for _, count in await collect(await queue.consumer(), 200)]
     assert counts[0] == 5 and set(counts[20:]) == {3}

@@ -213,7 +213,7 @@ async def test_first_jobs_of_a_recreated_topic_are_not_abandoned_with_the_old_on
     # The second new job has the offset of the old one that is still running.
     for count, seconds in enumerate([5, 1], 3):
         queue.cluster.produce(queue.topic, seconds)
-        await until(lambda: len(started) >= count)  # noqa: B023
+        await until(lambda: len(started) >= count)
     await queue.until_lag()
     await asyncio.gather(consumer.close(timeout_ms=1000), processing)
     assert started[2:] == [(5, 1), (1, 1)]

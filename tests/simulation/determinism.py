@@ -32,7 +32,7 @@ class OrderedFuture(asyncio.Future):
     """A Future whose hash can be replaced. That of the built-in class cannot."""
 
 
-@functools.lru_cache(maxsize=None)
+@functools.cache
 def _hashed_by_address():
     """Return the classes whose instances a set orders by memory address, and the modules that create Futures."""
     modules = []

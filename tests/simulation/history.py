@@ -4,7 +4,6 @@ import collections
 import contextlib
 import dataclasses
 import math
-from typing import Optional
 
 # Outcomes of a record. It is UNOBSERVED if the application crashed, cancelled the call or got no individual result.
 PENDING = "pending"
@@ -81,14 +80,14 @@ class Record:
     finished_at: float = math.inf
     outcome: str = PENDING
     cause: str = ""
-    partition: Optional[int] = None
-    offset: Optional[int] = None
+    partition: int | None = None
+    offset: int | None = None
     is_transactional: bool = False
     is_fresh: bool = False
-    source: Optional[int] = None
-    contents: Optional[Contents] = None
-    chosen_partition: Optional[int] = None
-    leader_epoch: Optional[int] = None
+    source: int | None = None
+    contents: Contents | None = None
+    chosen_partition: int | None = None
+    leader_epoch: int | None = None
 
     def __str__(self):
         return f"r{self.id}"
@@ -114,7 +113,7 @@ class Job:
 
     id: int
     partition: int
-    key: Optional[bytes]
+    key: bytes | None
     kind: str
     produced_at: float = 0.0
     is_prompt: bool = False
@@ -142,7 +141,7 @@ class HandlerCall:
     is_breaker_open: bool = False
     has_outage_error: bool = False
     is_permanent: bool = False
-    outage: Optional[str] = None
+    outage: str | None = None
     is_assigned: bool = True
     is_paused: bool = False
     silent_seconds: float = 0.0

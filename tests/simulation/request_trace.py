@@ -3,7 +3,6 @@
 import collections
 import dataclasses
 import math
-from typing import Optional
 
 from kiel.protocol import errors
 from kiel.testing.state import batch_format
@@ -43,10 +42,10 @@ class Request:
     handled_number: int = 0
     is_late: bool = False
     is_answered: bool = False
-    error: Optional[str] = None
-    transactional_id: Optional[str] = None
-    transaction_timeout: Optional[float] = None
-    producer: Optional[tuple] = None
+    error: str | None = None
+    transactional_id: str | None = None
+    transaction_timeout: float | None = None
+    producer: tuple | None = None
     batches: tuple = ()
     leaves_open: bool = False
     is_verified: bool = True

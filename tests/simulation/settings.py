@@ -5,7 +5,6 @@ Every workload gets short timeouts, which a few seconds of faults exceed. A vari
 
 import dataclasses
 import random
-from typing import Optional
 
 from tests.simulation import setting_ranges
 from tests.simulation.checks import wrong_broker
@@ -40,7 +39,7 @@ class Settings:
     kafka: str
     brokers: int
     topics: dict
-    socket_request_max_bytes: Optional[int]
+    socket_request_max_bytes: int | None
     group_configs: dict
     latency: float
     send_buffer_bytes: int

@@ -3,13 +3,10 @@
 Times are seconds on the virtual clock. The time of something that never happened is NEVER.
 """
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 import functools
 import math
-from typing import Optional
 
 NEVER = math.inf
 
@@ -60,7 +57,7 @@ class Job:
     id: int
     kind: str = HEALTHY
     enqueued_at: float = 0.0
-    partition: Optional[tuple] = None
+    partition: tuple | None = None
     deleted_at: float = NEVER
     dead_lettered_at: float = NEVER
     logged_at: float = NEVER
@@ -80,7 +77,7 @@ class Worker:
     """
 
     name: str
-    slots: Optional[int] = None
+    slots: int | None = None
     has_dead_letters: bool = False
     backoff_seconds: float = 1.0
     max_poll_seconds: float = NEVER
@@ -89,7 +86,7 @@ class Worker:
     cancelled_at: float = NEVER
     crashed_at: float = NEVER
     close_timeout_ms: float = NEVER
-    pill: Optional[Delivery] = None
+    pill: Delivery | None = None
     failed_count: int = 0
     finished_count: int = 0
     deliveries: list = _list()
@@ -122,9 +119,9 @@ class Delivery:
     broker_id: int = 1
     acquired_at: float = 0.0
     received_at: float = NEVER
-    verdict: Optional[str] = None
+    verdict: str | None = None
     decided_at: float = NEVER
-    outcome: Optional[str] = None
+    outcome: str | None = None
     confirmed_at: float = NEVER
     broken_at: float = NEVER
     lost_at: float = NEVER

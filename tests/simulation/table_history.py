@@ -4,7 +4,6 @@ import collections
 import dataclasses
 import functools
 import math
-from typing import Optional
 
 from tests.simulation.history import COMMITTED
 
@@ -37,7 +36,7 @@ class Write:
     """
 
     key: str
-    value: Optional[int]
+    value: int | None
     incarnation: int = 0
     partition: int = 0
     offset: int = 0
@@ -66,7 +65,7 @@ class Reader:
     snapshots: list = dataclasses.field(default_factory=list)
     changes: list = dataclasses.field(default_factory=list)
     waits: list = dataclasses.field(default_factory=list)
-    final: Optional[Snapshot] = None
+    final: Snapshot | None = None
     warned_at: float = -1.0
 
     def can_read(self, write, time):

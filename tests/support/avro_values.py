@@ -8,7 +8,7 @@ from kiel.schemas.avro.schema import AvroSchema
 from kiel.schemas.registry import ResolvedSchema
 from tests.support.schemas import record
 
-EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
+EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 5, "scale": 2}
 STATE = {"type": "enum", "name": "State", "symbols": ["NEW", "PAID"]}
 EVENTS = [record("shop.Sale", id="int"), record("shop.Refund", id="int")]

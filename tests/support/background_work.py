@@ -29,7 +29,7 @@ WAITS = {Event.wait.__code__: Event.is_set, Future.result.__code__: Future.done}
 Poll = collections.namedtuple("Poll", "loop function deadline")
 
 
-class BackgroundLoops(object):
+class BackgroundLoops:
     """The event loops of embedded clusters, each in one of ``threads``."""
 
     def __init__(self):
@@ -69,7 +69,7 @@ class BackgroundLoops(object):
         return bool(poll.function(0))
 
 
-class ExecutorJobs(object):
+class ExecutorJobs:
     """The jobs of every ThreadPoolExecutor. ``shutdown_threads`` are those in which asyncio waits for its executor."""
 
     def __init__(self):
@@ -117,7 +117,7 @@ class ExecutorJobs(object):
         return False
 
 
-class SocketWrites(object):
+class SocketWrites:
     """The IOStreams whose data the kernel may still hold, because of Nagle's algorithm or a full window."""
 
     def __init__(self):
@@ -140,5 +140,5 @@ class SocketWrites(object):
 def _has_unsent_data(sock):
     try:
         return sock is not None and fcntl.ioctl(sock, SIOCOUTQNSD, ZERO) != ZERO
-    except (EnvironmentError, ValueError):  # The socket was closed with its event loop, or does not use TCP.
+    except OSError, ValueError:  # The socket was closed with its event loop, or does not use TCP.
         return False

@@ -5,8 +5,6 @@ import os
 import shutil
 import tempfile
 
-import pytest
-
 from tests.support import kafka, needs
 
 ARGUMENTS = [

@@ -14,13 +14,11 @@ UNSAMPLED_FILES = (
 )
 
 
-def is_quick(item):
-    # type: (pytest.Function) -> bool
+def is_quick(item: pytest.Function) -> bool:
     return not any(marker.name in ("slow", "release", "soak") for marker in item.iter_markers())
 
 
-def mark_sample(items, tests_per_file):
-    # type: (list[pytest.Function], int) -> None
+def mark_sample(items: list[pytest.Function], tests_per_file: int) -> None:
     """Mark the first case of each file's first quick tests, except property tests, as ``sample``."""
     sampled = collections.defaultdict(set)
     for item in filter(is_quick, items):
@@ -36,7 +34,7 @@ def mark_sample(items, tests_per_file):
             item.add_marker(pytest.mark.sample)
 
 
-class OneCasePerTest(object):
+class OneCasePerTest:
     """Selects the case at `index`, modulo the test's number of cases."""
 
     def __init__(self, index):

@@ -42,8 +42,7 @@ def run(home, argv, **variables):
     """Run the command until it exits, and return (exit status, stdout as bytes, stderr as a string)."""
     completed = subprocess.run(
         argv,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
+        capture_output=True,
         stdin=subprocess.DEVNULL,
         timeout=60,
         env=environment(home, **variables),

@@ -16,7 +16,7 @@ SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "Transactions.
 TIMEOUT_SECONDS = 60
 
 
-class JavaTransactions(object):
+class JavaTransactions:
     """One Java process, which the caller must close. It exits on an error, and ``_request`` then fails an assertion."""
 
     def __init__(self, servers):
@@ -71,7 +71,7 @@ class JavaTransactions(object):
         return [int(value) for value in self._request("work", group, topic, count, metadata).split()]
 
 
-class LibrdkafkaTransactions(object):
+class LibrdkafkaTransactions:
     def __init__(self, servers):
         self._servers = {"bootstrap.servers": ",".join(servers.bootstrap)}
         self._producers = {}

@@ -16,7 +16,7 @@ class MigratingCluster(KafkaServers):
     """Two brokers of Kafka 3.9, restarted one at a time, and a dedicated controller. Every method blocks."""
 
     def __init__(self, zookeeper):
-        super(MigratingCluster, self).__init__(maven.KAFKA_WITH_ZOOKEEPER, brokers=2, zookeeper=zookeeper)
+        super().__init__(maven.KAFKA_WITH_ZOOKEEPER, brokers=2, zookeeper=zookeeper)
         self._controller = process.Server("kiel-controller-")
         self._controller_address = "127.0.0.1:%d" % free_ports(1)[0]
         self._controller_config = os.path.join(self._controller.directory, "server.properties")
@@ -28,7 +28,7 @@ class MigratingCluster(KafkaServers):
         }
 
     def stop(self):
-        super(MigratingCluster, self).stop()
+        super().stop()
         self._controller.close()
 
     def migrate_metadata(self):

@@ -14,7 +14,7 @@ from tests.support.group_member import Log, ranges
 Position = collections.namedtuple("Position", "partition offset")
 
 
-class Member(object):
+class Member:
     def __init__(self, name, log, brokers, group, topic, options):
         from confluent_kafka import Consumer
 

@@ -7,7 +7,7 @@ from tests.support.clients import member_of
 from tests.support.waiting import until
 
 
-class Handler(object):
+class Handler:
     """Awaits ``step(value)``. ``calls`` has every value, and ``finished`` those whose step succeeded."""
 
     def __init__(self, step=lambda value: None):
@@ -30,7 +30,7 @@ class Handler(object):
 def failing_at(failing_value, times=float("inf")):
     def step(value):
         if value == failing_value and handler.calls.count(value) <= times:
-            raise IOError("the database is unavailable")
+            raise OSError("the database is unavailable")
 
     handler = Handler(step)
     return handler

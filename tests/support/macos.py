@@ -9,7 +9,8 @@ import os
 import resource
 import socket
 import time
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 

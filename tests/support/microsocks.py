@@ -8,7 +8,7 @@ from tests.support.kafka import free_ports
 from tests.support.waiting import block_until
 
 
-class Microsocks(object):
+class Microsocks:
     """Requires the user "ann" and `password`."""
 
     def __init__(self, password):

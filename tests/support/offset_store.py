@@ -3,7 +3,7 @@
 from tornado import gen
 
 
-class Store(object):
+class Store:
     """Offsets by (topic, partition). Each load first raises the next of ``errors``."""
 
     def __init__(self, offsets=(), errors=()):

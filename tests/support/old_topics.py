@@ -9,7 +9,7 @@ from tests.support.old_kafka import PARTITIONS
 from tests.support.waiting import until
 
 
-class Topics(object):
+class Topics:
     """Manages topics whose names start with ``prefix``."""
 
     def __init__(self, kafka, zookeeper):

@@ -16,7 +16,7 @@ class OwnOffsetsConsumer(BaseConsumer):
     """
 
     def __init__(self, brokers, group, **options):
-        super(OwnOffsetsConsumer, self).__init__(brokers, **options)
+        super().__init__(brokers, **options)
         self.group = group
         self.coordinator_id = None
         self.assigned = {}
@@ -29,7 +29,7 @@ class OwnOffsetsConsumer(BaseConsumer):
 
     @gen.coroutine
     def connect(self):
-        yield super(OwnOffsetsConsumer, self).connect()
+        yield super().connect()
         while self.coordinator_id is None:
             yield self.send({next(iter(self.cluster)): coordinator.GroupCoordinatorRequest(group=self.group)})
 
@@ -40,7 +40,7 @@ class OwnOffsetsConsumer(BaseConsumer):
 
     @gen.coroutine
     def consume(self, topic, start=None, max_records=None):
-        batch = yield super(OwnOffsetsConsumer, self).consume(topic, max_records=max_records)
+        batch = yield super().consume(topic, max_records=max_records)
         if topic not in self.synced_offsets:
             raise gen.Return([])
         if self.commits:
@@ -81,7 +81,7 @@ class OwnGroupConsumer(OwnOffsetsConsumer):
     """Gets its partitions from its own PartitionAllocator."""
 
     def __init__(self, brokers, group, zk_hosts, **options):
-        super(OwnGroupConsumer, self).__init__(brokers, group, **options)
+        super().__init__(brokers, group, **options)
         self.allocator = PartitionAllocator(
             zk_hosts, group, self.name, on_rebalance=self.synced_offsets.clear, session_timeout_ms=LONG_SESSION_MS
         )
@@ -92,7 +92,7 @@ class OwnGroupConsumer(OwnOffsetsConsumer):
 
     @gen.coroutine
     def connect(self):
-        yield super(OwnGroupConsumer, self).connect()
+        yield super().connect()
         yield self.allocator.start(self.cluster.topics)
 
     @gen.coroutine

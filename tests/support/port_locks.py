@@ -35,7 +35,7 @@ def _try_lock(start, length):
     """A `length` of 0 means all bytes from `start` on."""
     try:
         fcntl.lockf(_file, fcntl.LOCK_EX | fcntl.LOCK_NB, length, start)
-    except IOError:
+    except OSError:
         return False
     return True
 

@@ -8,7 +8,7 @@ import random
 import struct
 import uuid
 
-UTC_EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
+UTC_EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 PRIMITIVES = "null", "boolean", "int", "long", "float", "double", "bytes", "string"
 LOGICAL = {
     "int": ["date", "time-millis"],

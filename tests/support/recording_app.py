@@ -9,7 +9,7 @@ from tests.support.group_member import ranges
 from tests.support.managing import App
 
 
-class DeliveryRecorder(object):
+class DeliveryRecorder:
     """Records deliveries to `member`.
 
     ``events`` has the format of group_log.py. ``ends`` is {partition: highest delivered offset}.
@@ -30,7 +30,7 @@ class DeliveryRecorder(object):
             self.ends[partition] = max(last, self.ends.get(partition, -1))
 
 
-class AssignmentRecorder(object):
+class AssignmentRecorder:
     """Records in ``events`` when `member` is assigned a partition or loses one, in the format of group_log.py.
 
     Pass ``on_rebalance`` as the consumer's post_rebalance_callback.
@@ -58,7 +58,7 @@ class RecordingApp(App):
     def __init__(self, consumer, topic, name):
         self.recorder = DeliveryRecorder(name)
         self.errors = []
-        super(RecordingApp, self).__init__(consumer, topic)
+        super().__init__(consumer, topic)
 
     @gen.coroutine
     def _run(self, topic, start, max_records):

@@ -12,7 +12,7 @@ class RelayedServers(KafkaServers):
     """
 
     def __init__(self, *args, **options):
-        super(RelayedServers, self).__init__(*args, **options)
+        super().__init__(*args, **options)
         taken = {port for ports in self._ports.values() for port in ports}
         free = [port for port in free_ports(4 * len(self._ports)) if port not in taken]
         self._relay_ports = dict(zip(sorted(self._ports), zip(*[iter(free)] * 2)))
@@ -28,7 +28,7 @@ class RelayedServers(KafkaServers):
         return {broker_id: Relay(port, advertised) for broker_id, (port, advertised) in self._relay_ports.items()}
 
     def _settings(self, broker_id):
-        settings = super(RelayedServers, self)._settings(broker_id)
+        settings = super()._settings(broker_id)
         port, advertised = self._relay_ports[broker_id]
         settings["listeners"] += ",RELAYED://127.0.0.1:%d" % port
         settings["advertised.listeners"] += ",RELAYED://127.0.0.1:%d" % advertised

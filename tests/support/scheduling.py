@@ -52,7 +52,7 @@ def group_of(item):
     return path
 
 
-class ServerGroups(object):
+class ServerGroups:
     @pytest.hookimpl(hookwrapper=True)
     def pytest_collection_modifyitems(self, items):
         for item in items:

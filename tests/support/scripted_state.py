@@ -23,10 +23,10 @@ class ScriptedLog(PartitionLog):
 
     @property
     def last_stable_offset(self):
-        return super(ScriptedLog, self).last_stable_offset if self.stable is None else self.stable
+        return super().last_stable_offset if self.stable is None else self.stable
 
     def aborted_between(self, start, end):
-        return super(ScriptedLog, self).aborted_between(start, end) + list(self.aborted)
+        return super().aborted_between(start, end) + list(self.aborted)
 
     def cut(self, end):
         """Lose the records from offset `end`, as after an unclean leader election."""
@@ -39,7 +39,7 @@ class ScriptedGroup(ClassicGroup):
     """``commits`` is [{(topic, partition): offset}]. ``others`` is {id: metadata} of members only the leader sees."""
 
     def __init__(self, *args):
-        super(ScriptedGroup, self).__init__(*args)
+        super().__init__(*args)
         self.commits = []
         self.others = collections.OrderedDict()
 
@@ -49,11 +49,11 @@ class ScriptedGroup(ClassicGroup):
         self.members[member_id].waiting = {}
 
     def commit(self, offsets):
-        super(ScriptedGroup, self).commit(offsets)
+        super().commit(offsets)
         self.commits.append({tp: offset for tp, (offset, _, _) in offsets.items()})
 
     def join_result(self, member_id):
-        fields = super(ScriptedGroup, self).join_result(member_id)
+        fields = super().join_result(member_id)
         for other, metadata in self.others.items() if member_id == self.leader else ():
             fields["members"].append(JoinGroupResponseMember(member_id=other, metadata=metadata))
         return fields
@@ -63,7 +63,7 @@ class ScriptedTransactions(TransactionalId):
     """``ended`` is [("committed" or "aborted", [values], {(topic, partition): offset})]."""
 
     def __init__(self, cluster):
-        super(ScriptedTransactions, self).__init__(cluster)
+        super().__init__(cluster)
         self.ended = []
         self.values = []
 
@@ -73,4 +73,4 @@ class ScriptedTransactions(TransactionalId):
             offsets = {tp: offset for each in pending for tp, (offset, _, _) in each.items()}
             self.ended.append((outcome, self.values, offsets))
             self.values = []
-        super(ScriptedTransactions, self).complete(outcome, bumps_epoch)
+        super().complete(outcome, bumps_epoch)

@@ -9,7 +9,7 @@ from kiel.coordination.skips.skip_channel import SkipChannel
 PATIENCE_SECONDS = 9
 
 
-class Operator(object):
+class Operator:
     """`client` is any connected client. The commit metadata is spelled out here, because it is a stored format."""
 
     def __init__(self, client, offset, tp=("t", 0), group="g"):

@@ -2,7 +2,6 @@
 
 import os
 import re
-
 from urllib.parse import urlsplit
 
 from tests.support import maven, needs, process
@@ -21,7 +20,7 @@ FilterDefaultDeny Yes
 """
 
 
-class Tinyproxy(object):
+class Tinyproxy:
     """Forwards to the servers of `urls`, and answers HTTP 403 for all others. It may require a `password`."""
 
     def __init__(self, urls, password=None):

@@ -4,12 +4,12 @@ import base64
 import collections
 import contextlib
 import json
+import queue
 import threading
 import time
+from urllib.parse import parse_qsl
 
 import six
-import queue
-from urllib.parse import parse_qsl
 from tornado import gen, httputil, ioloop, iostream, netutil, tcpserver
 
 from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse
@@ -52,7 +52,7 @@ class TokenIssuer(tcpserver.TCPServer):
     """
 
     def __init__(self, life=100, ssl_context=None, sign=unsigned_jwt):
-        super(TokenIssuer, self).__init__(ssl_options=ssl_context)
+        super().__init__(ssl_options=ssl_context)
         self.life = life
         self.credentials = "%s:%s" % (CLIENT_ID, PASSWORD)
         self.reply = None
@@ -86,7 +86,7 @@ class TokenIssuer(tcpserver.TCPServer):
                 yield stream.read_until_close()
             else:
                 yield stream.write(self._answer(request) if self.reply is None else self.reply)
-        except (iostream.StreamClosedError, EnvironmentError):
+        except OSError, iostream.StreamClosedError:
             pass  # The client has left, or has rejected the certificate.
         stream.close()
         self.streams.discard(stream)
@@ -140,7 +140,7 @@ def in_thread(**options):
         thread.join()
 
 
-class TokenCheck(object):
+class TokenCheck:
     """Makes a scripted broker require OAUTHBEARER. ``logins`` lists the (token, extensions) that it has received.
 
     It rejects the tokens in ``revoked``: with a challenge first, like Kafka, or else with an error code alone.

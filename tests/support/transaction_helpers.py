@@ -96,7 +96,7 @@ def close_and_check(producer, cluster):
     assert not producer._tasks._running and producer.unsent_count == 0
 
 
-class Unserializable(object):
+class Unserializable:
     pass
 
 

@@ -17,10 +17,10 @@ import sys
 import threading
 import time
 from concurrent.futures.thread import ThreadPoolExecutor, _WorkItem
+from threading import get_ident
 
 from _pytest.monkeypatch import MonkeyPatch  # pytest 4.6 does not export it.
-from threading import get_ident
-from tornado import ioloop, iostream
+from tornado import iostream
 
 from kiel import clock
 from kiel.clients.consumer import BaseConsumer
@@ -61,7 +61,7 @@ def _callers():
     return names
 
 
-class VirtualClock(object):
+class VirtualClock:
     """A test can raise ``reading_seconds``, so that work in time slices is interrupted after fewer steps."""
 
     def __init__(self):
@@ -171,7 +171,7 @@ class VirtualClock(object):
         return self._real_origin is None and get_ident() == self._thread_id
 
 
-class VirtualPoller(object):
+class VirtualPoller:
     """Wraps the poller of Tornado's own event loop, which Python 2.7 uses."""
 
     def __init__(self, virtual, poller):

@@ -27,7 +27,7 @@ class Peer(ZooKeeperServer):
     """
 
     def __init__(self, number, addresses, tick_ms=TICK_MS, init_limit=10, sync_limit=5):
-        super(Peer, self).__init__()
+        super().__init__()
         self.number = number
         self._addresses = addresses
         self._timing = {"tickTime": tick_ms, "initLimit": init_limit, "syncLimit": sync_limit}
@@ -39,7 +39,7 @@ class Peer(ZooKeeperServer):
     def _settings(self):
         with open(self._path("myid"), "w") as target:
             target.write("%d" % self.number)
-        settings = dict(super(Peer, self)._settings(), dataDir=self._server.directory, **self._timing)
+        settings = dict(super()._settings(), dataDir=self._server.directory, **self._timing)
         settings.update(("server.%d" % each, "127.0.0.1:%d:%d" % ports) for each, ports in self._addresses.items())
         return settings
 
@@ -64,7 +64,7 @@ class ElectionRelay(Relay):
         yield upstream.write(struct.pack(">q", number))
 
 
-class ZooKeeperEnsemble(object):
+class ZooKeeperEnsemble:
     """Three Peers that reach each other only through relays. `timing` is passed to each Peer.
 
         with ZooKeeperEnsemble(tick_ms=800) as ensemble:  # needs no event loop, so tests can share it

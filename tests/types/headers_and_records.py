@@ -1,6 +1,6 @@
 """Type-checked in strict mode and never run. Each ignored line must be an error."""
 
-from typing_extensions import assert_type
+from typing import assert_type
 
 import kiel
 

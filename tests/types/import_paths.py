@@ -1,6 +1,6 @@
 """Every import path of a class names the same type. Type-checked in strict mode and never run."""
 
-from typing_extensions import assert_type
+from typing import assert_type
 
 import kiel
 import kiel.clients

@@ -1,9 +1,7 @@
 """Type-checked in strict mode and never run. Each ignored line must be an error."""
 
 from dataclasses import dataclass
-from typing import Any
-
-from typing_extensions import assert_type
+from typing import Any, assert_type
 
 import kiel
 from kiel.sasl import Plain, Scram

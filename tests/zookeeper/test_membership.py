@@ -17,7 +17,7 @@ NOTHING = frozenset()
 STATES = sorted({state for state, _ in TRANSITIONS} - {"unowned"})
 
 
-class World(object):
+class World:
     """A Membership with ZooKeeper, another member and the consumer. Requests and watch events take separate steps."""
 
     def __init__(self):

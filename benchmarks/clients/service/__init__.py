@@ -7,7 +7,8 @@ the ``values`` functions read only the value. Producers are idempotent and compr
 import asyncio
 import itertools
 import time
-from typing import Any, AsyncIterable, Awaitable, Callable, Iterable, Set
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
+from typing import Any
 
 from benchmarks.meter import CHUNK, Meter
 from benchmarks.orders import HEADERS, orders
@@ -51,7 +52,7 @@ async def task_per_record(
 ) -> None:
     """Run ``job.at_once`` handlers concurrently. Unlike ``process()``, this ignores key order and tracks no offsets."""
     handler, slots = Handler(read, job, meter), asyncio.Semaphore(job.at_once)
-    running: Set[Any] = set()
+    running: set[Any] = set()
 
     async def run(record: Any) -> None:
         try:

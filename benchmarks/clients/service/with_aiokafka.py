@@ -2,7 +2,8 @@
 
 import asyncio
 import itertools
-from typing import Any, Iterable
+from collections.abc import Iterable
+from typing import Any
 
 import aiokafka
 import orjson

@@ -3,7 +3,7 @@
 import contextlib
 import itertools
 import time
-from typing import Any, Dict
+from typing import Any
 
 import confluent_kafka
 import orjson
@@ -14,12 +14,12 @@ from benchmarks.meter import CHUNK, Meter
 from benchmarks.orders import HEADERS
 
 
-def consumer_settings(job: Any, **settings: Any) -> Dict[str, Any]:
+def consumer_settings(job: Any, **settings: Any) -> dict[str, Any]:
     group = {"bootstrap.servers": job.brokers, "group.id": job.group, "auto.offset.reset": "earliest"}
     return {**group, **TUNED_CONSUMER, **settings}
 
 
-def producer_settings(job: Any, **settings: Any) -> Dict[str, Any]:
+def producer_settings(job: Any, **settings: Any) -> dict[str, Any]:
     return {"bootstrap.servers": job.brokers, "enable.idempotence": True, "compression.type": "lz4", **settings}
 
 

@@ -2,7 +2,8 @@
 
 import asyncio
 import contextlib
-from typing import Any, AsyncIterator
+from collections.abc import AsyncIterator
+from typing import Any
 
 import orjson
 from confluent_kafka import KafkaException, aio

@@ -3,7 +3,8 @@
 import asyncio
 import contextlib
 import threading
-from typing import Any, Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any
 
 import confluent_kafka
 import orjson

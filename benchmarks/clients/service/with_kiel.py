@@ -1,7 +1,8 @@
 """The service scenarios with kiel."""
 
 import asyncio
-from typing import Any, Callable, Generator
+from collections.abc import Callable, Generator
+from typing import Any
 
 import orjson
 from tornado import gen
@@ -19,7 +20,7 @@ def _member(job: Any) -> Any:
 
 
 @gen.coroutine
-def _consume_loop(consumer: Any, topic: str, meter: Meter) -> Generator[Any, Any, None]:
+def _consume_loop(consumer: Any, topic: str, meter: Meter) -> Generator[Any, Any]:
     while True:
         orders = yield consumer.consume(topic)
         for order in orders:
@@ -74,7 +75,7 @@ async def values(job: Any, meter: Meter) -> None:
 
 
 @gen.coroutine
-def _live_loop(consumer: Any, topic: str, meter: Meter) -> Generator[Any, Any, None]:
+def _live_loop(consumer: Any, topic: str, meter: Meter) -> Generator[Any, Any]:
     while True:
         orders = yield consumer.consume(topic)
         if not meter.add_live(orders):

@@ -3,13 +3,12 @@
 All of it goes to stderr, because programs parse stdout.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
 import shlex
-from typing import Awaitable, Callable, ContextManager, Iterable, Iterator, List, Optional, Sequence, TypeVar
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from typing import ContextManager, TypeVar
 
 from kiel import Admin
 from kiel.cli import error_rewriting
@@ -23,14 +22,14 @@ T = TypeVar("T")
 LOOKUP_SHARE = 0.2
 
 
-async def current(admin: Admin, what: str, lookup: Awaitable[T]) -> Optional[T]:
+async def current[T](admin: Admin, what: str, lookup: Awaitable[T]) -> T | None:
     """Return the state before a change, or warn and return None.
 
     The change proceeds either way: it may need fewer permissions than the lookup, or repair what the lookup fails on.
     """
     try:
         return await asyncio.wait_for(lookup, LOOKUP_SHARE * admin.api_timeout_ms / 1000)
-    except asyncio.TimeoutError:
+    except TimeoutError:
         reason = "the lookup timed out"
     except ConfigurationError:
         raise
@@ -78,8 +77,8 @@ def reported(report: Callable[[], None]) -> ContextManager[None]:
 
 
 @contextlib.contextmanager
-def reported_each(
-    resources: Iterable[T], report: Callable[[List[T]], None], is_retried: bool = False
+def reported_each[T](
+    resources: Iterable[T], report: Callable[[list[T]], None], is_retried: bool = False
 ) -> Iterator[None]:
     """Call `report` after one Admin call with the resources that it may have changed, if there are any.
 

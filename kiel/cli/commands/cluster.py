@@ -1,11 +1,8 @@
 """``kiel cluster``: describe the cluster, elect leaders and reassign partitions."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import re
-from typing import Dict, List, Optional, Set, Tuple
 
 from kiel import Admin
 from kiel.cli.commands import changes, command_runner, output
@@ -15,7 +12,7 @@ from kiel.exc import AdminError, ConfigurationError
 from kiel.type_aliases import TP
 
 # {topic: {partition: new replicas, or None to cancel its reassignment}}
-Moves = Dict[str, Dict[int, Optional[List[int]]]]
+Moves = dict[str, dict[int, list[int] | None]]
 
 MIN_ISR = "min.insync.replicas"
 
@@ -46,7 +43,7 @@ async def _describe(args: argparse.Namespace, admin: Admin) -> None:
         output.show_json(found)
         return
     output.show("cluster %s" % output.plain(found.id or "(no id)"))
-    rows: List[Tuple[object, ...]] = [
+    rows: list[tuple[object, ...]] = [
         (number, each.host, each.port, each.rack, "controller" if number == found.controller else "")
         for number, each in found.brokers.items()
     ]
@@ -66,7 +63,7 @@ def _parse_partition(text: str) -> TP:
 
 
 async def _elect(args: argparse.Namespace, admin: Admin) -> None:
-    wanted: Dict[str, Set[int]] = {}
+    wanted: dict[str, set[int]] = {}
     for each in args.partitions:
         if ":" in each:
             topic, number = _parse_partition(each)
@@ -89,7 +86,7 @@ async def _elect(args: argparse.Namespace, admin: Admin) -> None:
         _show_election(args, changed)
 
 
-def _show_election(args: argparse.Namespace, changed: Dict[str, Dict[int, bool]]) -> None:
+def _show_election(args: argparse.Namespace, changed: dict[str, dict[int, bool]]) -> None:
     if args.json:
         output.show_json(changed)
         return
@@ -121,7 +118,7 @@ async def _reassign(args: argparse.Namespace, admin: Admin) -> None:
         )
 
 
-async def _cancel_reverted(admin: Admin, moves: Moves, moving: Dict[str, Dict[int, Reassignment]]) -> None:
+async def _cancel_reverted(admin: Admin, moves: Moves, moving: dict[str, dict[int, Reassignment]]) -> None:
     """Cancel the reassignments in progress that `moves` sends back to their original replicas.
 
     Otherwise Kafka keeps waiting for the replicas that it was adding, indefinitely if one of their brokers is down.
@@ -140,7 +137,7 @@ async def _cancel_reverted(admin: Admin, moves: Moves, moving: Dict[str, Dict[in
                 output.warn("cannot cancel the reassignment in progress first: %s" % failure)
 
 
-async def _preview(admin: Admin, moves: Moves, moving: Dict[str, Dict[int, Reassignment]]) -> Dict[TP, str]:
+async def _preview(admin: Admin, moves: Moves, moving: dict[str, dict[int, Reassignment]]) -> dict[TP, str]:
     """Show the replicas before and after, and return for each changed partition the argument that restores them."""
     previews = [
         changes.current(admin, "the replicas of " + topic, _replicas_of(admin, topic, each, moving.get(topic, {})))
@@ -157,8 +154,8 @@ async def _preview(admin: Admin, moves: Moves, moving: Dict[str, Dict[int, Reass
 
 
 async def _replicas_of(
-    admin: Admin, topic: str, wanted: Dict[int, Optional[List[int]]], moving: Dict[int, Reassignment]
-) -> Dict[int, Tuple[List[int], List[int]]]:
+    admin: Admin, topic: str, wanted: dict[int, list[int] | None], moving: dict[int, Reassignment]
+) -> dict[int, tuple[list[int], list[int]]]:
     """Return {partition: (replicas before, replicas after)}. During a reassignment, its target counts as before."""
     partitions = (await admin.describe_topics(topic))[topic].partitions
     found = {}
@@ -170,7 +167,7 @@ async def _replicas_of(
     return found
 
 
-async def _warn_about_replication(admin: Admin, topic: str, replicas: Dict[int, Tuple[List[int], List[int]]]) -> None:
+async def _warn_about_replication(admin: Admin, topic: str, replicas: dict[int, tuple[list[int], list[int]]]) -> None:
     if not replicas:
         return
     configs = await changes.current(admin, "%s of %s" % (MIN_ISR, topic), admin.describe_configs("topic", topic))
@@ -192,7 +189,7 @@ async def _warn_about_replication(admin: Admin, topic: str, replicas: Dict[int, 
             output.warn(text % (where, MIN_ISR, min_isr))
 
 
-def _ids(brokers: List[int]) -> str:
+def _ids(brokers: list[int]) -> str:
     return ",".join(map(str, brokers))
 
 
@@ -210,5 +207,5 @@ async def _reassignments(args: argparse.Namespace, admin: Admin) -> None:
     command_runner.present(args, found, ("TOPIC", "PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED"), rows)
 
 
-def _percent(fraction: Optional[float]) -> Optional[str]:
+def _percent(fraction: float | None) -> str | None:
     return None if fraction is None else "%.0f %%" % (100 * fraction)

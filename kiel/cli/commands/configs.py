@@ -1,11 +1,9 @@
 """``kiel configs``: describe and alter topic, broker and group configs."""
 
-from __future__ import annotations
-
 import argparse
 import difflib
 import math
-from typing import List, Mapping, Optional
+from collections.abc import Mapping
 
 from kiel import Admin
 from kiel.cli.commands import changes, command_runner, output
@@ -88,9 +86,7 @@ async def _unset(args: argparse.Namespace, admin: Admin) -> None:
             output.warn("%s %s had no override for %s" % (args.kind, args.name or "defaults", name))
 
 
-def _confirm_deletion(
-    args: argparse.Namespace, before: Mapping[str, Config], values: Mapping[str, Optional[str]]
-) -> None:
+def _confirm_deletion(args: argparse.Namespace, before: Mapping[str, Config], values: Mapping[str, str | None]) -> None:
     texts = []
     for name, value in values.items():
         old = before.get(name)
@@ -101,7 +97,7 @@ def _confirm_deletion(
         command_runner.confirm(args, "Changing %s can delete existing records. Continue?" % " and ".join(texts))
 
 
-def _can_delete_records(name: str, old: Optional[str], new: Optional[str]) -> bool:
+def _can_delete_records(name: str, old: str | None, new: str | None) -> bool:
     """None stands for a value that is unknown: an unreadable old one, or a new one that is the default."""
     if name in CLEANUP_POLICIES:
         return new is None or not set(_items(new)) <= set(_items(old))
@@ -120,16 +116,16 @@ def _limit(text: str) -> float:
     return math.inf if int(text) < 0 else int(text)
 
 
-def _items(text: Optional[str]) -> List[str]:
+def _items(text: str | None) -> list[str]:
     return [each.strip() for each in (text or "").split(",") if each.strip()]
 
 
-def _is_override(args: argparse.Namespace, config: Optional[Config]) -> bool:
+def _is_override(args: argparse.Namespace, config: Config | None) -> bool:
     """Whether a config is set on the resource itself, and not inherited."""
     return config is not None and config.source == (args.kind if args.name else "all brokers")
 
 
-def _report(args: argparse.Namespace, before: Mapping[str, Config], values: Mapping[str, Optional[str]]) -> None:
+def _report(args: argparse.Namespace, before: Mapping[str, Config], values: Mapping[str, str | None]) -> None:
     """Show each config before and after, and the commands that restore the overrides."""
     restored = []
     added = []
@@ -147,14 +143,14 @@ def _report(args: argparse.Namespace, before: Mapping[str, Config], values: Mapp
             changes.show_undo("configs " + action, [args.kind, args.name, *words])
 
 
-def _text_before(args: argparse.Namespace, old: Optional[Config]) -> str:
+def _text_before(args: argparse.Namespace, old: Config | None) -> str:
     if old is None or (old.value is None and not _is_override(args, old)):
         return "(default)"
     text = "(secret)" if old.is_secret else old.value or '""'
     return text if _is_override(args, old) else "%s (%s)" % (text, old.source)
 
 
-def _text_after(action: str, old: Optional[Config], value: Optional[str]) -> str:
+def _text_after(action: str, old: Config | None, value: str | None) -> str:
     if value is None:
         return "(default)"
     # A config that Kafka does not describe may be a secret too.

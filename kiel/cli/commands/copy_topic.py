@@ -1,7 +1,5 @@
 """``kiel copy``: copy records to another topic, in the same cluster or a different one."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import collections
@@ -10,7 +8,8 @@ import logging
 import math
 import sys
 import time
-from typing import Any, Deque, Dict, Iterator, List, Sequence, Tuple
+from collections.abc import Iterator, Sequence
+from typing import Any
 
 from kiel import Record, RecordMetadata, clock, settings
 from kiel.cli import options
@@ -67,7 +66,7 @@ def run(args: argparse.Namespace) -> int:
     return command_runner.run(lambda: signals.until_stopped(copy.run()), logs_warnings=False)
 
 
-def _target_settings(args: argparse.Namespace) -> Dict[str, Any]:
+def _target_settings(args: argparse.Namespace) -> dict[str, Any]:
     """Return the client settings for the target cluster."""
     return options.other_cluster(
         args.to_cluster,
@@ -85,7 +84,7 @@ class CopyTopicCommand:
     """One run of the command. The constructor validates the options before any client connects."""
 
     def __init__(
-        self, args: argparse.Namespace, source_settings: Dict[str, Any], target_settings: Dict[str, Any]
+        self, args: argparse.Namespace, source_settings: dict[str, Any], target_settings: dict[str, Any]
     ) -> None:
         self._source = args.source
         self._target = args.target
@@ -110,7 +109,7 @@ class CopyTopicCommand:
         )
         self._producer = producer_options.create_producer(args, target_settings, is_copy=True)
         # {partition: offset after the last copied record}, and the number of records copied.
-        self._copied: Dict[int, int] = {}
+        self._copied: dict[int, int] = {}
         self._count = 0
 
     async def run(self) -> None:
@@ -148,7 +147,7 @@ class CopyTopicCommand:
         else:
             output.show("%s: %d records copied to %s" % (self._source, self._count, self._target))
 
-    async def _open_range(self) -> Tuple[RangeReader, int]:
+    async def _open_range(self) -> tuple[RangeReader, int]:
         """Seek to the start of the range, and return (reader, number of offsets in the range)."""
         with self._errors_of("source"):
             partitions = await offset_bounds.partitions_of(
@@ -164,7 +163,7 @@ class CopyTopicCommand:
         self._copied = dict(found.starts)
         return await found.open(self._consumer, self._source), found.size
 
-    async def _check_target(self, partitions: List[int]) -> None:
+    async def _check_target(self, partitions: list[int]) -> None:
         """Raise UsageError unless the target is a different topic with all the required partitions."""
         ids = {client.cluster.cluster_id for client in (self._consumer, self._producer)}
         if self._source == self._target and len(ids) == 1 and None not in ids:
@@ -197,11 +196,11 @@ class CopyTopicCommand:
 
     # -- copying
 
-    async def _copy(self, found: Tuple[RangeReader, int]) -> None:
+    async def _copy(self, found: tuple[RangeReader, int]) -> None:
         reader, total = found
         progress = output.ProgressLine()
         reported_at = clock.now()
-        sent: Deque[_Sent] = collections.deque()
+        sent: collections.deque[_Sent] = collections.deque()
         try:
             while not reader.is_finished:
                 records = await reader.records(BATCH_RECORDS)
@@ -225,7 +224,7 @@ class CopyTopicCommand:
         progress.clear()
         reader.warn_if_empty()
 
-    async def _send_in_order(self, records: Sequence[Record], sent: Deque[_Sent]) -> None:
+    async def _send_in_order(self, records: Sequence[Record], sent: collections.deque[_Sent]) -> None:
         """Send nothing beside a record that the target may reject, so that a failure leaves no gap."""
         now_ms = time.time() * 1000
         start = 0
@@ -251,11 +250,11 @@ class CopyTopicCommand:
             for each in records
         ]
 
-    async def _await_all(self, sent: Deque[_Sent]) -> None:
+    async def _await_all(self, sent: collections.deque[_Sent]) -> None:
         while sent:
             await self._await_first(sent)
 
-    async def _await_first(self, sent: Deque[_Sent]) -> None:
+    async def _await_first(self, sent: collections.deque[_Sent]) -> None:
         """Wait until the first batch is acknowledged."""
         records, futures = sent[0]
         for future in futures:
@@ -270,7 +269,7 @@ class CopyTopicCommand:
         self._copied.update({each.partition: each.offset + 1 for each in records})
         self._count += len(records)
 
-    async def _settle(self, sent: Deque[_Sent]) -> bool:
+    async def _settle(self, sent: collections.deque[_Sent]) -> bool:
         """After a failure, record each partition's progress up to its first gap.
 
         Return whether records beyond that may have been written.
@@ -305,4 +304,4 @@ def _is_uncertain(future: asyncio.Future[RecordMetadata]) -> bool:
     return not future.done() or isinstance(getattr(future.exception(), "cause", None), (DeadlineError, UncertainError))
 
 
-_Sent = Tuple[Sequence[Record], List["asyncio.Future[RecordMetadata]"]]
+_Sent = tuple[Sequence[Record], list["asyncio.Future[RecordMetadata]"]]

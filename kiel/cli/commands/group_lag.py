@@ -1,15 +1,14 @@
 """``kiel groups lag``: show consumer lag, and warn about groups and offsets that the result may omit."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import datetime
 import itertools
 import sys
 import time
+from collections.abc import Mapping
 from functools import partial
-from typing import Dict, List, Mapping, NamedTuple, Optional, Tuple
+from typing import NamedTuple
 
 from kiel import Admin
 from kiel.cli.commands import command_runner, output, zookeeper_groups, zookeeper_offsets
@@ -25,10 +24,10 @@ from kiel.zookeeper.group_inspector import AccessDenied
 CLEAR = "\x1b[H\x1b[2J"
 
 # {topic: {partition: lag}}
-Lag = Dict[str, Dict[int, GroupLag]]
+Lag = dict[str, dict[int, GroupLag]]
 
 # {warning about unknown ages or owners: its cause}
-Omissions = Dict[str, KielError]
+Omissions = dict[str, KielError]
 
 COLUMNS = ("GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "AGE", "OWNER")
 
@@ -38,14 +37,14 @@ CONCURRENT_GROUPS = 4
 class PartitionLag(NamedTuple):
     """A GroupLag, the age of the next record, and the id and host of the member that owns the partition."""
 
-    committed: Optional[int]
-    end: Optional[int]
-    lag: Optional[int]
-    age_ms: Optional[int]
-    owner: Optional[str]
-    host: Optional[str]
+    committed: int | None
+    end: int | None
+    lag: int | None
+    age_ms: int | None
+    owner: str | None
+    host: str | None
 
-    def cells(self) -> Tuple[object, ...]:
+    def cells(self) -> tuple[object, ...]:
         # The host comes first, because a narrow terminal cuts off the end. A ZooKeeper member's id contains it.
         owner = "%s/%s" % (self.host.lstrip("/"), self.owner) if self.host else self.owner
         return self.committed, self.end, self.lag, output.age_text(self.age_ms), owner
@@ -87,7 +86,7 @@ async def _show(args: argparse.Namespace, admin: LagInspector) -> None:
         await asyncio.sleep(args.watch)
 
 
-async def _lags(args: argparse.Namespace, admin: Admin, groups: List[str]) -> Results:
+async def _lags(args: argparse.Namespace, admin: Admin, groups: list[str]) -> Results:
     """Return {group: Lag or KielError}."""
     results: Results = {}
     for name in groups:
@@ -109,11 +108,11 @@ async def _lags(args: argparse.Namespace, admin: Admin, groups: List[str]) -> Re
 
 async def _all_with_details(
     admin: LagInspector, lags: Mapping[str, Lag], omissions: Omissions
-) -> Dict[str, Dict[str, Dict[int, PartitionLag]]]:
+) -> dict[str, dict[str, dict[int, PartitionLag]]]:
     """Look up a few groups at a time, so that none spends its time limit behind the others' fetches."""
     slots = asyncio.Semaphore(CONCURRENT_GROUPS)
 
-    async def look_up(group: str) -> Dict[str, Dict[int, PartitionLag]]:
+    async def look_up(group: str) -> dict[str, dict[int, PartitionLag]]:
         omitted: Omissions = {}
         async with slots:
             detailed = await _with_details(admin, group, lags[group], omitted)
@@ -128,7 +127,7 @@ async def _all_with_details(
 
 async def _with_details(
     admin: LagInspector, group: str, lag: Lag, omissions: Omissions
-) -> Dict[str, Dict[int, PartitionLag]]:
+) -> dict[str, dict[int, PartitionLag]]:
     """Add the ages and owners. Add a warning to `omissions` if some could not be determined."""
     ages, owners = await asyncio.gather(_ages(admin, group, lag, omissions), _owners(admin, group, omissions))
 
@@ -143,7 +142,7 @@ async def _with_details(
     }
 
 
-async def _ages(admin: LagInspector, group: str, lag: Lag, omissions: Omissions) -> Dict[TP, int]:
+async def _ages(admin: LagInspector, group: str, lag: Lag, omissions: Omissions) -> dict[TP, int]:
     """Return the age of each lagging partition's next record, in milliseconds."""
     ranges = {}
     for topic, parts in lag.items():
@@ -161,7 +160,7 @@ async def _ages(admin: LagInspector, group: str, lag: Lag, omissions: Omissions)
     return {tp: max(0, now_ms - timestamp) for tp, timestamp in successes(timestamps).items()}
 
 
-async def _owners(admin: LagInspector, group: str, omissions: Omissions) -> Dict[TP, GroupMember]:
+async def _owners(admin: LagInspector, group: str, omissions: Omissions) -> dict[TP, GroupMember]:
     try:
         return await admin.owners(group)
     except KielError as error:
@@ -169,7 +168,7 @@ async def _owners(admin: LagInspector, group: str, omissions: Omissions) -> Dict
         return {}
 
 
-def _committed_topics(lag: Lag) -> List[str]:
+def _committed_topics(lag: Lag) -> list[str]:
     return [topic for topic, parts in lag.items() if any(each.committed is not None for each in parts.values())]
 
 
@@ -190,7 +189,7 @@ async def _without_unrelated_topics(admin: Admin, group: str, lag: Lag) -> Lag:
 
 async def _warnings(
     args: argparse.Namespace, admin: Admin, listed: Mapping[str, GroupListing], results: Results
-) -> List[str]:
+) -> list[str]:
     warnings = [] if args.groups else [zookeeper_groups.unlisted_warning(args, admin)]
     failed = failures(results)
     for name in args.groups or [each.name for each in listed.values() if each.kind == ZOOKEEPER]:

@@ -3,14 +3,13 @@
 ``kiel/coordination/skips/skip_requests.py`` explains the exchange with a running member.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib
 import re
 import sys
-from typing import Any, Awaitable, Dict, Optional, Tuple, Union
+from collections.abc import Awaitable
+from typing import Any
 
 from kiel import Admin, Record, SingleConsumer, clock, settings
 from kiel.cli import options
@@ -43,7 +42,7 @@ CLEANUP_SECONDS = 5.0
 class RequestStore(Admin):
     """The entry of one partition under a group's id for skip requests. It is in Kafka wherever the group commits."""
 
-    def __init__(self, group: str, tp: TP, client_settings: Dict[str, Any]) -> None:
+    def __init__(self, group: str, tp: TP, client_settings: dict[str, Any]) -> None:
         super().__init__(**client_settings)
         self.group_id = group + GROUP_SUFFIX
         self._tp = tp
@@ -84,7 +83,7 @@ def run(args: argparse.Namespace) -> int:
     client_settings = options.client_settings(args)
     admin_settings = dict(client_settings, offset_storage=args.offset_storage, **options.zookeeper_settings(args))
 
-    async def skip() -> Optional[int]:
+    async def skip() -> int | None:
         async with Admin(**admin_settings) as admin, RequestStore(args.group, tp, client_settings) as store:
             command = SkipCommand(args, admin, store, client_settings, tp, offset)
             record = await command.show_and_confirm()
@@ -102,7 +101,7 @@ class SkipCommand:
         args: argparse.Namespace,
         admin: Admin,
         store: RequestStore,
-        client_settings: Dict[str, Any],
+        client_settings: dict[str, Any],
         tp: TP,
         offset: int,
     ) -> None:
@@ -115,7 +114,7 @@ class SkipCommand:
         self._selection = {self._topic: [self._partition]}
         self._offset = offset
         self._name = "%s[%d] at offset %d" % (*tp, offset)
-        self._token: Optional[str] = None  # of the member that has received a confirmation
+        self._token: str | None = None  # of the member that has received a confirmation
 
     async def show_and_confirm(self) -> Record:
         """Print the record as a line of a dump, and return it."""
@@ -162,7 +161,7 @@ class SkipCommand:
 
     # -- the record
 
-    async def read_record(self) -> Optional[Record]:
+    async def read_record(self) -> Record | None:
         return await self._first_record(self._offset, self._offset + 1)
 
     async def _check_unchanged(self, record: Record) -> None:
@@ -170,10 +169,10 @@ class SkipCommand:
         if await self.read_record() != record:
             raise UsageError("%s is no longer the record that was printed, so nothing was skipped" % self._name)
 
-    async def _log_range(self) -> Tuple[int, int]:
+    async def _log_range(self) -> tuple[int, int]:
         return (await self._admin.list_offsets(self._selection))[self._topic][self._partition]
 
-    async def _first_record(self, start: int, end: int, read_committed: bool = False) -> Optional[Record]:
+    async def _first_record(self, start: int, end: int, read_committed: bool = False) -> Record | None:
         """Return the first raw record from `start` to before `end`."""
         log_start, log_end = await self._log_range()
         wanted = OffsetRange({self._partition: max(start, log_start)}, {self._partition: min(end, log_end)})
@@ -237,12 +236,12 @@ class SkipCommand:
 
     # -- a stopped group
 
-    async def _committed(self) -> Optional[OffsetAndMetadata]:
+    async def _committed(self) -> OffsetAndMetadata | None:
         found = await self._admin.committed(self._group, self._selection, metadata=True)
-        committed: Optional[OffsetAndMetadata] = found.get(self._topic, {}).get(self._partition)
+        committed: OffsetAndMetadata | None = found.get(self._topic, {}).get(self._partition)
         return committed
 
-    async def _why_not_stopped_at_record(self) -> Optional[str]:
+    async def _why_not_stopped_at_record(self) -> str | None:
         """Return None if moving the committed offset would skip exactly the record. Else say where the group waits."""
         try:
             committed = await self._committed()
@@ -276,7 +275,7 @@ class SkipCommand:
             await self._admin.set_offsets(self._group, target, workers_stopped=self._args.workers_stopped)
 
 
-def _after(committed: OffsetAndMetadata, offset: int, log_end: int) -> Union[int, OffsetAndMetadata]:
+def _after(committed: OffsetAndMetadata, offset: int, log_end: int) -> int | OffsetAndMetadata:
     """Return the commit that follows `offset`. It keeps the later records that ``process()`` has already finished."""
     # The processing package is slow to import, and most commands do not need it.
     from kiel.processing import commit_metadata

@@ -1,10 +1,7 @@
 """``kiel groups``: manage consumer groups, show lag and reset offsets."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
-from typing import Dict, List, Tuple
 
 from kiel import Admin
 from kiel.cli import options
@@ -32,7 +29,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
     add = command_runner.actions(commands, "groups", "manage consumer groups and share groups, show lag, reset offsets")
 
     def action(
-        name: str, work: command_runner.Action, text: str, *arguments: Tuple[str, str]
+        name: str, work: command_runner.Action, text: str, *arguments: tuple[str, str]
     ) -> argparse.ArgumentParser:
         parser = add(name, zookeeper_groups.with_not_found_hint(work), text)
         options.add_zookeeper_to(parser)
@@ -106,7 +103,7 @@ async def _describe(args: argparse.Namespace, admin: Admin) -> None:
         zookeeper_groups.hint_if_empty(args, found.values())
 
 
-async def _unowned_partitions(args: argparse.Namespace, group: Group) -> Dict[str, List[int]]:
+async def _unowned_partitions(args: argparse.Namespace, group: Group) -> dict[str, list[int]]:
     """Return the subscribed partitions of a ZooKeeper group that none of the described members owns."""
     inspector = GroupInspector(timeout_ms=args.timeout_ms, **options.zookeeper_settings(args))
     try:
@@ -115,7 +112,7 @@ async def _unowned_partitions(args: argparse.Namespace, group: Group) -> Dict[st
         await inspector.stop()
     for member in group.members:
         remaining -= {(topic, number) for topic, numbers in member.partitions.items() for number in numbers}
-    unowned: Dict[str, List[int]] = {}
+    unowned: dict[str, list[int]] = {}
     for topic, number in sorted(remaining):
         unowned.setdefault(topic, []).append(number)
     return unowned
@@ -135,7 +132,7 @@ async def _delete_offsets(args: argparse.Namespace, admin: Admin) -> None:
     command_runner.done(args, "deleted", list(offsets), "offsets deleted")
 
 
-def _show_deleted_offsets(group: str, offsets: Dict[str, Dict[int, OffsetAndMetadata]]) -> None:
+def _show_deleted_offsets(group: str, offsets: dict[str, dict[int, OffsetAndMetadata]]) -> None:
     for topic, each in offsets.items():
         before = offset_bounds.abridged(["%d=%d" % (number, to.offset) for number, to in each.items()])
         changes.show("group %s, offsets of %s" % (group, topic), before, "none")
@@ -164,7 +161,7 @@ async def _delete(args: argparse.Namespace, admin: Admin) -> None:
     command_runner.confirm(args, "Delete %s, including all committed offsets?" % ", ".join(args.groups))
     restorable = {name: offsets for name, offsets in zip(names, saved) if offsets}
 
-    def report(deleted: List[str]) -> None:
+    def report(deleted: list[str]) -> None:
         for name in deleted:
             offset_reset.show_undo(name, restorable[name])
 
@@ -173,7 +170,7 @@ async def _delete(args: argparse.Namespace, admin: Admin) -> None:
         await command_runner.do(args, "deleted", args.groups, deleting)
 
 
-async def _restorable_offsets(admin: Admin, group: str) -> Dict[str, Dict[int, OffsetAndMetadata]]:
+async def _restorable_offsets(admin: Admin, group: str) -> dict[str, dict[int, OffsetAndMetadata]]:
     """Show the offsets that deleting a group removes, and return those that a reset can restore."""
     offsets = await admin.committed(group, metadata=True)
     _show_deleted_offsets(group, offsets)

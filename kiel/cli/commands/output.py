@@ -1,13 +1,11 @@
 """Command output: tables that fit the terminal, JSON, and escaping of control characters."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import shutil
 import sys
 import unicodedata
-from typing import Iterable, List, Optional, Sequence
+from collections.abc import Iterable, Sequence
 
 from kiel.escaping import plain as plain
 
@@ -34,18 +32,18 @@ def warn(text: str) -> None:
     note("warning: " + text)
 
 
-def time_text(milliseconds: Optional[int], precision: str = "milliseconds") -> Optional[str]:
+def time_text(milliseconds: int | None, precision: str = "milliseconds") -> str | None:
     """Format a Kafka timestamp in ISO 8601, in the local time zone."""
     if milliseconds is None or milliseconds < 0:
         return None
     try:
         return datetime.datetime.fromtimestamp(milliseconds / 1000).astimezone().isoformat(timespec=precision)
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         # A producer can set any timestamp.
         return str(milliseconds)
 
 
-def age_text(milliseconds: Optional[int]) -> Optional[str]:
+def age_text(milliseconds: int | None) -> str | None:
     """Format an age in its largest two units, such as 45s, 12m05s or 3d04h."""
     if milliseconds is None:
         return None
@@ -116,7 +114,7 @@ def _cell(value: object) -> str:
     return plain(str(value))
 
 
-def _fit(widths: List[int], available: int) -> None:
+def _fit(widths: list[int], available: int) -> None:
     """Shrink the widest columns until the total width fits."""
     while sum(widths) > available and max(widths) > MIN_WIDTH:
         widths[widths.index(max(widths))] -= 1

@@ -1,9 +1,7 @@
 """``kiel quotas``: list, set and unset client quotas."""
 
-from __future__ import annotations
-
 import argparse
-from typing import Mapping, Optional, Union
+from collections.abc import Mapping
 
 from kiel import Admin, settings
 from kiel.cli.commands import changes, command_runner, output
@@ -71,11 +69,11 @@ async def _unset(args: argparse.Namespace, admin: Admin) -> None:
         output.warn("quota %s was not set for this entity; see `kiel quotas list`" % name)
 
 
-def _number(value: float) -> Union[int, float]:
+def _number(value: float) -> int | float:
     return int(value) if float(value).is_integer() else value
 
 
-def _report(entity: QuotaEntity, before: Mapping[str, float], after: Mapping[str, Optional[float]]) -> None:
+def _report(entity: QuotaEntity, before: Mapping[str, float], after: Mapping[str, float | None]) -> None:
     """Show each quota before and after, and the commands that restore them."""
     for name, value in after.items():
         changes.show(name, *["(not set)" if each is None else _number(each) for each in (before.get(name), value)])

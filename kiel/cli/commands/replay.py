@@ -1,7 +1,5 @@
 """``kiel replay``: redeliver records from a dead-letter topic."""
 
-from __future__ import annotations
-
 import argparse
 
 from kiel import settings

@@ -1,20 +1,19 @@
 """Graceful shutdown on Ctrl-C and SIGTERM for commands that read or write records."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
-from typing import Any, Coroutine, List, Optional
+from collections.abc import Coroutine
+from typing import Any
 
 from kiel import signals
 from kiel.shutdown.sigterm_repeats import SigtermRepeats
 
 
-async def until_stopped(work: Coroutine[Any, Any, Optional[int]]) -> Optional[int]:
+async def until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
     """Return the result of `work`. A signal cancels it and returns 128 + its number. A second signal does not wait."""
     loop = asyncio.get_running_loop()
     task = asyncio.ensure_future(work)
-    received: List[int] = []
+    received: list[int] = []
     repeats = SigtermRepeats()
     # A script's background jobs ignore SIGINT. Keep ignored signals ignored.
     watched = [each for each in signals.STOP_SIGNALS if signal.getsignal(each) is not signal.SIG_IGN]

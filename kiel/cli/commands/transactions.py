@@ -1,9 +1,6 @@
 """``kiel transactions``: list and describe transactions, and find and abort hanging ones."""
 
-from __future__ import annotations
-
 import argparse
-from typing import Dict, List
 
 from kiel import Admin, settings
 from kiel.cli.commands import changes, command_runner, output
@@ -83,7 +80,7 @@ async def _find_hanging(args: argparse.Namespace, admin: Admin) -> None:
         output.note("no hanging transactions" + hint)
 
 
-def _show_hanging(args: argparse.Namespace, found: Dict[str, Dict[int, List[HangingTransaction]]]) -> None:
+def _show_hanging(args: argparse.Namespace, found: dict[str, dict[int, list[HangingTransaction]]]) -> None:
     # A partial result also has the partitions without a hanging transaction.
     found = {topic: {n: each for n, each in parts.items() if each} for topic, parts in found.items()}
     listed = [(topic, n, each) for topic, parts in found.items() for n in parts for each in parts[n]]

@@ -1,7 +1,5 @@
 """``kiel users``: manage SCRAM credentials."""
 
-from __future__ import annotations
-
 import argparse
 import getpass
 import os

@@ -1,7 +1,5 @@
 """Protects the groups whose consumers Kafka cannot see: workers with ``partitions=``, and GroupedConsumers."""
 
-from __future__ import annotations
-
 import argparse
 
 from kiel import Admin
@@ -28,7 +26,7 @@ async def refuse_invisible_members(admin: Admin, group: str, topic: str, has_che
     try:
         # A member blocks the commits for every topic.
         committed = await admin.committed(group, metadata=True)
-    except (BrokerError, UnsupportedVersionError):
+    except BrokerError, UnsupportedVersionError:
         committed = await admin.committed(group, topic, metadata=True)
     texts = [commit.metadata for each in committed.values() for commit in each.values()]
     if any(map(commit_tags.is_from_worker, texts)):

@@ -1,11 +1,9 @@
 """Checks and hints for GroupedConsumer groups, whose members Kafka cannot see."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging
-from typing import Awaitable, Callable, Iterable, List, Optional, Union
+from collections.abc import Awaitable, Callable, Iterable
 
 from kiel import Admin, futures
 from kiel.cli import error_rewriting, options
@@ -43,7 +41,7 @@ async def refuse_if_active(args: argparse.Namespace) -> bool:
     return True
 
 
-async def _member_names(args: argparse.Namespace) -> List[str]:
+async def _member_names(args: argparse.Namespace) -> list[str]:
     """Ask all servers at once, because one client could spend the whole timeout on a dead server."""
     zookeeper = options.zookeeper_settings(args)
     servers = each_server(zookeeper["zk_hosts"])
@@ -62,12 +60,12 @@ async def _member_names(args: argparse.Namespace) -> List[str]:
     raise ZooKeeperError("; ".join(errors))
 
 
-def hint_if_empty(args: argparse.Namespace, groups: Iterable[Union[Group, GroupListing]]) -> None:
+def hint_if_empty(args: argparse.Namespace, groups: Iterable[Group | GroupListing]) -> None:
     if not args.zookeeper and any(each.state == "Empty" and each.kind != SHARE for each in groups):
         output.note("hint: an Empty group may be running. %s. Workers with partitions= are never shown" % HINT)
 
 
-def unlisted_warning(args: argparse.Namespace, admin: Admin) -> Optional[str]:
+def unlisted_warning(args: argparse.Namespace, admin: Admin) -> str | None:
     """Return a warning if ``list_groups()`` may omit groups that have committed offsets."""
     # Kafka 0.10.1 added both JoinGroup version 1 and the state Empty.
     if not admin.cluster.spoken_by_all(JoinGroupRequest.key):

@@ -1,11 +1,10 @@
 """Admin operations for ACLs and SCRAM credentials."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os
-from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Union
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
 
 from kiel import settings
 from kiel.clients.admin.argument_validation import texts
@@ -97,56 +96,56 @@ class AclAndUserAdmin(RequestRouter):
 
     async def list_acls(
         self,
-        principal: Optional[str] = None,
-        operation: Optional[str] = None,
-        resource: Optional[str] = None,
-        name: Optional[str] = None,
-        pattern: Optional[str] = None,
-        host: Optional[str] = None,
-        permission: Optional[str] = None,
-    ) -> List[Acl]:
+        principal: str | None = None,
+        operation: str | None = None,
+        resource: str | None = None,
+        name: str | None = None,
+        pattern: str | None = None,
+        host: str | None = None,
+        permission: str | None = None,
+    ) -> list[Acl]:
         """Return each :class:`Acl` that matches the filter. None or, for a fixed choice, "any" matches all.
 
         ``pattern="match"`` selects all literal, wildcard and prefixed ACLs that apply to `name`.
         """
         wanted = _filter(principal, operation, resource, name, pattern, host, permission)
-        found: List[Acl] = await self._ask("ACLs", self._at_any, DescribeAclsRequest(**wanted))
+        found: list[Acl] = await self._ask("ACLs", self._at_any, DescribeAclsRequest(**wanted))
         return found
 
-    def handle_describe_acls_response(self, response: DescribeAclsResponse) -> Dict[str, Any]:
+    def handle_describe_acls_response(self, response: DescribeAclsResponse) -> dict[str, Any]:
         """Return {"ACLs": [Acl], or BrokerError}."""
         if response.error_code:
             return {"ACLs": error_of(response, "ACLs")}
         found = [_acl(each, resource) for resource in response.resources for each in resource.acls]
         return {"ACLs": sorted(found, key=lambda acl: (acl.resource, acl.name, acl))}
 
-    async def create_acls(self, acls: Union[Acl, Iterable[Acl]]) -> None:
+    async def create_acls(self, acls: Acl | Iterable[Acl]) -> None:
         """Create one :class:`Acl` or several."""
         wanted = list(acls) if isinstance(acls, Iterable) and not isinstance(acls, Acl) else [acls]
         if not all(isinstance(acl, Acl) for acl in wanted):
             raise ConfigurationError("acls must be a kiel.Acl or a list of them")
         parts = {acl: _creation(acl) for acl in wanted}
 
-        def request(these: List[Acl]) -> CreateAclsRequest:
+        def request(these: list[Acl]) -> CreateAclsRequest:
             return CreateAclsRequest(creations=[parts[acl] for acl in these])
 
         checked(await self._request_each(wanted, self._at_controller, request, True))
 
-    def handle_create_acls_response(self, response: CreateAclsResponse) -> Dict[Acl, Optional[BrokerError]]:
+    def handle_create_acls_response(self, response: CreateAclsResponse) -> dict[Acl, BrokerError | None]:
         """Return {Acl: None or BrokerError}."""
         created = [_acl(each, each) for each in response.request.creations]
         return {acl: error_of(each, acl.principal) for acl, each in zip(created, response.results)}
 
     async def delete_acls(
         self,
-        principal: Optional[str] = None,
-        operation: Optional[str] = None,
-        resource: Optional[str] = None,
-        name: Optional[str] = None,
-        pattern: Optional[str] = None,
-        host: Optional[str] = None,
-        permission: Optional[str] = None,
-    ) -> List[Acl]:
+        principal: str | None = None,
+        operation: str | None = None,
+        resource: str | None = None,
+        name: str | None = None,
+        pattern: str | None = None,
+        host: str | None = None,
+        permission: str | None = None,
+    ) -> list[Acl]:
         """Delete and return the ACLs that ``list_acls()`` would match.
 
         At least one argument is required. To delete all ACLs, pass ``resource="any"``.
@@ -158,13 +157,13 @@ class AclAndUserAdmin(RequestRouter):
         results = await self._ask("ACLs", self._at_controller, request, True)
         return list(checked(results, first_error(results)))
 
-    def handle_delete_acls_response(self, response: DeleteAclsResponse) -> Dict[str, Any]:
+    def handle_delete_acls_response(self, response: DeleteAclsResponse) -> dict[str, Any]:
         """Return {"ACLs": {matching Acl: None or BrokerError}, or BrokerError}."""
         (result,) = response.filter_results
         matches = {_acl(each, each): error_of(each, each.principal) for each in result.matching_acls}
         return {"ACLs": error_of(result, "ACLs") or matches}
 
-    async def scram_users(self, users: Union[str, Iterable[str], None] = None) -> Dict[str, Dict[str, int]]:
+    async def scram_users(self, users: str | Iterable[str] | None = None) -> dict[str, dict[str, int]]:
         """Return {user: {mechanism: iterations}} for users with SCRAM credentials. Requires Kafka 2.7."""
         # An empty list selects all users. So does null, but a broker that denies that request never responds.
         names = [] if users is None else [UserName(name=name) for name in texts("users", users)]
@@ -175,7 +174,7 @@ class AclAndUserAdmin(RequestRouter):
 
     def handle_describe_user_scram_credentials_response(
         self, response: DescribeUserScramCredentialsResponse
-    ) -> Dict[str, Any]:
+    ) -> dict[str, Any]:
         """Return {"users": {user: {mechanism: iterations} or BrokerError}, or BrokerError}."""
         users = {
             each.user: error_of(each, each.user)
@@ -214,12 +213,12 @@ class AclAndUserAdmin(RequestRouter):
 
     def handle_alter_user_scram_credentials_response(
         self, response: AlterUserScramCredentialsResponse
-    ) -> Dict[str, Optional[BrokerError]]:
+    ) -> dict[str, BrokerError | None]:
         """Return {user: None or BrokerError}."""
         return {each.user: error_of(each, each.user) for each in response.results}
 
 
-def _number(what: str, value: Optional[str], numbers: Mapping[str, int]) -> int:
+def _number(what: str, value: str | None, numbers: Mapping[str, int]) -> int:
     return ANY if value in (None, "any") else numbers[settings.one_of(what, value, sorted(numbers))]
 
 
@@ -228,14 +227,14 @@ def _name(numbers: Mapping[str, int], number: int) -> str:
 
 
 def _filter(
-    principal: Optional[str],
-    operation: Optional[str],
-    resource: Optional[str],
-    name: Optional[str],
-    pattern: Optional[str],
-    host: Optional[str],
-    permission: Optional[str],
-) -> Dict[str, Any]:
+    principal: str | None,
+    operation: str | None,
+    resource: str | None,
+    name: str | None,
+    pattern: str | None,
+    host: str | None,
+    permission: str | None,
+) -> dict[str, Any]:
     if isinstance(principal, (list, tuple)):
         raise ConfigurationError("ACLs are selected by principal, operation and other filters; for one Acl, pass *acl")
     for what, value in ("principal", principal), ("name", name), ("host", host):

@@ -1,8 +1,7 @@
 """Validates and normalizes the arguments of admin calls."""
 
-from __future__ import annotations
-
-from typing import Any, Dict, Iterable, List, Mapping, Optional, Sequence, Union
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Union
 
 from kiel import settings
 from kiel.exc import ConfigurationError
@@ -14,13 +13,13 @@ Selection = Union[str, Iterable[str], Mapping[str, Iterable[int]]]
 MAX_INT32 = 2**31 - 1
 
 
-def texts(what: str, given: Any) -> List[str]:
+def texts(what: str, given: Any) -> list[str]:
     """Return one name or several as a list without duplicates."""
     names = given if isinstance(given, Iterable) and not isinstance(given, (str, bytes)) else [given]
     return list(dict.fromkeys(settings.plain_string(settings.text(what, name)) for name in names))
 
 
-def state_names(given: Any, known: Sequence[str]) -> List[str]:
+def state_names(given: Any, known: Sequence[str]) -> list[str]:
     """Return None, one state or several as a list in Kafka's spelling. Letter case and separators do not matter."""
     spellings = {state.lower(): state for state in known}
     names = [name.lower().replace("_", "").replace("-", "") for name in texts("states", given or ())]
@@ -33,7 +32,7 @@ def check_mapping(what: str, given: object, form: str, value_type: type = object
         raise ConfigurationError("%s must have the form %s" % (what, form))
 
 
-def partition_list(what: str, given: Any) -> List[TP]:
+def partition_list(what: str, given: Any) -> list[TP]:
     """Convert {topic: [partitions]} to [(topic, partition)]."""
     check_mapping(what, given, "{topic: [partitions]}", Iterable)
     return [
@@ -43,20 +42,20 @@ def partition_list(what: str, given: Any) -> List[TP]:
     ]
 
 
-def partition_values(what: str, given: Any) -> Dict[TP, Any]:
+def partition_values(what: str, given: Any) -> dict[TP, Any]:
     """Convert {topic: {partition: value}} to {(topic, partition): value}."""
     check_mapping(what, given, "{topic: {partition: value}}", Mapping)
     return {(topic, number): given[topic][number] for topic, number in partition_list(what, given)}
 
 
-def broker_ids(what: str, given: object) -> List[int]:
+def broker_ids(what: str, given: object) -> list[int]:
     """Return a partition's replicas as a list."""
     if not isinstance(given, Iterable):
         raise ConfigurationError("%s must have a list of broker ids for each partition, such as [1, 2]" % what)
     return [settings.whole("a broker id", each, 0, MAX_INT32) for each in given]
 
 
-def config_text(value: object) -> Optional[str]:
+def config_text(value: object) -> str | None:
     """Format a config value for Kafka: lower-case booleans and comma-separated lists. None selects the default."""
     if value is None or isinstance(value, str):
         return value

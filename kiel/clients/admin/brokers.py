@@ -1,8 +1,7 @@
 """Admin operations for brokers, partition leaders and replicas."""
 
-from __future__ import annotations
-
-from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Union
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from kiel import __version__
 from kiel.clients.admin.argument_validation import broker_ids, partition_list, partition_values, texts
@@ -49,13 +48,13 @@ class Broker(NamedTuple):
 
     host: str
     port: int
-    rack: Optional[str]
+    rack: str | None
 
 
 class Feature(NamedTuple):
     """A feature's finalized ``level`` (None if unused) and its supported range, from ``least`` to ``most``."""
 
-    level: Optional[int]
+    level: int | None
     least: int
     most: int
 
@@ -66,10 +65,10 @@ class ClusterDescription(NamedTuple):
     ``controller`` is None if it is unknown. A KRaft cluster reveals it only to principals with Describe on the cluster.
     """
 
-    id: Optional[str]
-    controller: Optional[int]
-    brokers: Dict[int, Broker]
-    features: Dict[str, Feature]
+    id: str | None
+    controller: int | None
+    brokers: dict[int, Broker]
+    features: dict[str, Feature]
 
 
 class Reassignment(NamedTuple):
@@ -78,10 +77,10 @@ class Reassignment(NamedTuple):
     ``copied`` is the fraction (0 to 1) of the leader's bytes on the new replicas, or None if unknown.
     """
 
-    replicas: List[int]
-    adding: List[int]
-    removing: List[int]
-    copied: Optional[float]
+    replicas: list[int]
+    adding: list[int]
+    removing: list[int]
+    copied: float | None
 
 
 class BrokerAdmin(TopicAdmin):
@@ -109,7 +108,7 @@ class BrokerAdmin(TopicAdmin):
             reported.cluster_id, controller if is_known else None, dict(sorted(brokers.items())), features
         )
 
-    def handle_api_versions_response(self, response: ApiVersionsResponse) -> Dict[str, Any]:
+    def handle_api_versions_response(self, response: ApiVersionsResponse) -> dict[str, Any]:
         """Return {"features": {name: Feature}, or BrokerError}."""
         if response.error_code:
             return {"features": error_of(response, "features")}
@@ -121,7 +120,7 @@ class BrokerAdmin(TopicAdmin):
             }
         }
 
-    def handle_describe_quorum_response(self, response: DescribeQuorumResponse) -> Dict[str, Any]:
+    def handle_describe_quorum_response(self, response: DescribeQuorumResponse) -> dict[str, Any]:
         """Return {"quorum": the leader's id, or BrokerError}."""
         code = response.error_code or response.topics[0].partitions[0].error_code
         if code:
@@ -129,8 +128,8 @@ class BrokerAdmin(TopicAdmin):
         return {"quorum": response.topics[0].partitions[0].leader_id}
 
     async def elect_leaders(
-        self, partitions: Optional[Mapping[str, Iterable[int]]] = None, unclean: bool = False
-    ) -> Dict[str, Dict[int, bool]]:
+        self, partitions: Mapping[str, Iterable[int]] | None = None, unclean: bool = False
+    ) -> dict[str, dict[int, bool]]:
         """Run a preferred leader election. Requires Kafka 2.2.
 
         Returns {topic: {partition: whether the leader changed}}.
@@ -141,7 +140,7 @@ class BrokerAdmin(TopicAdmin):
         """
         deadline = self._deadline()
 
-        def request(tps: Optional[List[TP]]) -> ElectLeadersRequest:
+        def request(tps: list[TP] | None) -> ElectLeadersRequest:
             topics = [
                 TopicPartitions(topic=topic, partitions=list(numbers))
                 for topic, numbers in by_topic(dict.fromkeys(tps or ())).items()
@@ -163,7 +162,7 @@ class BrokerAdmin(TopicAdmin):
             checked(dict.fromkeys(tps, outcome[None]) or outcome)
         return by_topic(checked({**dict.fromkeys(tps, False), **outcome[None]}))
 
-    def handle_elect_leaders_response(self, response: ElectLeadersResponse) -> Union[Results, BrokerError, None]:
+    def handle_elect_leaders_response(self, response: ElectLeadersResponse) -> Results | BrokerError | None:
         """Return {(topic, partition): whether the leader changed, or BrokerError}, or a top-level BrokerError.
 
         For a request for all partitions, that dict is under the key None.
@@ -179,7 +178,7 @@ class BrokerAdmin(TopicAdmin):
         }
         return {None: found} if response.request.topic_partitions is None else found
 
-    async def reassign_partitions(self, replicas: Mapping[str, Mapping[int, Optional[Sequence[int]]]]) -> None:
+    async def reassign_partitions(self, replicas: Mapping[str, Mapping[int, Sequence[int] | None]]) -> None:
         """Start a partition reassignment to {topic: {partition: [broker ids]}}. Requires Kafka 2.4.
 
         The first broker is the preferred leader. None instead of a list cancels a reassignment. ``reassignments()``
@@ -190,7 +189,7 @@ class BrokerAdmin(TopicAdmin):
             for tp, ids in partition_values("replicas", replicas).items()
         }
 
-        def request(these: List[TP]) -> AlterPartitionReassignmentsRequest:
+        def request(these: list[TP]) -> AlterPartitionReassignmentsRequest:
             return AlterPartitionReassignmentsRequest(
                 timeout_ms=self._broker_ms,
                 topics=[
@@ -208,7 +207,7 @@ class BrokerAdmin(TopicAdmin):
 
     def handle_alter_partition_reassignments_response(
         self, response: AlterPartitionReassignmentsResponse
-    ) -> Union[Results, BrokerError, None]:
+    ) -> Results | BrokerError | None:
         """Return {(topic, partition): None or BrokerError}, or a top-level BrokerError."""
         if response.error_code:
             return error_of(response, "reassignments")
@@ -218,7 +217,7 @@ class BrokerAdmin(TopicAdmin):
             for each in topic.partitions
         }
 
-    async def reassignments(self) -> Dict[str, Dict[int, Reassignment]]:
+    async def reassignments(self) -> dict[str, dict[int, Reassignment]]:
         """Return {topic: {partition: :class:`Reassignment`}} for all reassignments in progress."""
         request = ListPartitionReassignmentsRequest(timeout_ms=self._broker_ms, topics=None)
         deadline = self._deadline()
@@ -246,14 +245,14 @@ class BrokerAdmin(TopicAdmin):
 
     def handle_list_partition_reassignments_response(
         self, response: ListPartitionReassignmentsResponse
-    ) -> Dict[str, Any]:
+    ) -> dict[str, Any]:
         """Return {"reassignments": {(topic, partition): OngoingPartitionReassignment}, or BrokerError}."""
         if response.error_code:
             return {"reassignments": error_of(response, "reassignments")}
         found = {(topic.name, each.partition_index): each for topic in response.topics for each in topic.partitions}
         return {"reassignments": found}
 
-    async def partition_sizes(self, topics: Iterable[str]) -> Dict[str, Dict[int, Dict[int, int]]]:
+    async def partition_sizes(self, topics: Iterable[str]) -> dict[str, dict[int, dict[int, int]]]:
         """Return {topic: {partition: {broker id: replica size in bytes}}}. Requires Kafka 1.0."""
         deadline = self._deadline()
         described = await self._describe_topics(texts("topics", topics), preliminary(deadline))
@@ -263,7 +262,7 @@ class BrokerAdmin(TopicAdmin):
         sizes = by_topic(_by_partition(checked(by_broker)))
         return checked({**failures(described), **{name: each for name, each in sizes.items() if name in described}})
 
-    async def _describe_log_dirs(self, topics: Optional[Results], deadline: float) -> Results:
+    async def _describe_log_dirs(self, topics: Results | None, deadline: float) -> Results:
         """Return {broker id: {(topic, partition): bytes} or KielError} for {name: Topic}, or for all topics."""
         if topics == {}:
             return {}
@@ -272,7 +271,7 @@ class BrokerAdmin(TopicAdmin):
         ]
         return await self._request_all_brokers(lambda: DescribeLogDirsRequest(topics=asked), deadline)
 
-    def handle_describe_log_dirs_response(self, response: DescribeLogDirsResponse) -> Dict[int, Any]:
+    def handle_describe_log_dirs_response(self, response: DescribeLogDirsResponse) -> dict[int, Any]:
         """Return {broker_id: {(topic, partition): bytes}, or BrokerError}."""
         if response.error_code:
             return {response.broker_id: error_of(response, "broker %d" % response.broker_id)}
@@ -287,9 +286,9 @@ class BrokerAdmin(TopicAdmin):
         }
 
 
-def _by_partition(by_broker: Results) -> Dict[TP, Dict[int, int]]:
+def _by_partition(by_broker: Results) -> dict[TP, dict[int, int]]:
     """Convert {broker id: {(topic, partition): bytes}} to {(topic, partition): {broker id: bytes}}."""
-    sizes: Dict[TP, Dict[int, int]] = {}
+    sizes: dict[TP, dict[int, int]] = {}
     for broker_id, replicas in sorted(by_broker.items()):
         for tp, size in replicas.items():
             sizes.setdefault(tp, {})[broker_id] = size

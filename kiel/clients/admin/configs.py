@@ -1,9 +1,8 @@
 """Admin operations for topic, broker and group configs."""
 
-from __future__ import annotations
-
 import re
-from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Union
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
 
 from kiel import settings
 from kiel.clients.admin.argument_validation import check_mapping, config_text, texts
@@ -47,7 +46,7 @@ class Config(NamedTuple):
     "server.properties" or "default".
     """
 
-    value: Optional[str]
+    value: str | None
     source: str
     is_secret: bool
     is_read_only: bool
@@ -57,8 +56,8 @@ class ConfigAdmin(RequestRouter):
     """Describes and alters configs. `kind` is "topic", "broker", "group", "broker-logger" or "client-metrics"."""
 
     async def describe_configs(
-        self, kind: str, names: Union[str, int, Iterable[Union[str, int]]], keys: Optional[Iterable[str]] = None
-    ) -> Dict[str, Dict[str, Config]]:
+        self, kind: str, names: str | int | Iterable[str | int], keys: Iterable[str] | None = None
+    ) -> dict[str, dict[str, Config]]:
         """Return {resource name: {config name: :class:`Config`}}.
 
         :param kind: "topic", "broker", "group", "broker-logger" or "client-metrics"
@@ -76,7 +75,7 @@ class ConfigAdmin(RequestRouter):
                 results[name] = {key: config for key, config in configs.items() if key in wanted}
         return checked(results)
 
-    def handle_describe_configs_response(self, response: DescribeConfigsResponse) -> Dict[str, Any]:
+    def handle_describe_configs_response(self, response: DescribeConfigsResponse) -> dict[str, Any]:
         """Return {name: {setting: Config} or BrokerError}."""
         return {
             each.resource_name: error_of(each, each.resource_name)
@@ -90,7 +89,7 @@ class ConfigAdmin(RequestRouter):
     async def alter_configs(
         self,
         kind: str,
-        changes: Mapping[Union[str, int], Mapping[str, Any]],
+        changes: Mapping[str | int, Mapping[str, Any]],
         validate_only: bool = False,
         operation: str = "set",
     ) -> None:
@@ -107,7 +106,7 @@ class ConfigAdmin(RequestRouter):
             raise ConfigurationError('cannot %s None; use operation="set" to reset a config' % operation)
         wanted = {str(name): configs for name, configs in changes.items()}
 
-        def request(these: List[str]) -> IncrementalAlterConfigsRequest:
+        def request(these: list[str]) -> IncrementalAlterConfigsRequest:
             return IncrementalAlterConfigsRequest(
                 resources=[
                     AlterConfigsResource(
@@ -133,7 +132,7 @@ class ConfigAdmin(RequestRouter):
 
     def handle_incremental_alter_configs_response(
         self, response: IncrementalAlterConfigsResponse
-    ) -> Dict[str, Optional[BrokerError]]:
+    ) -> dict[str, BrokerError | None]:
         """Return {name: None or BrokerError}."""
         return {each.resource_name: error_of(each, each.resource_name) for each in response.responses}
 
@@ -143,7 +142,7 @@ class ConfigAdmin(RequestRouter):
             raise ConfigurationError('specify a broker by its numeric id, or "" for the cluster-wide defaults')
         others = self._at_controller if is_change else self._at_any
 
-        async def route(names: List[str]) -> Routes:
+        async def route(names: list[str]) -> Routes:
             if not kind.startswith("broker"):
                 return await others(names)
             ids = {name: int(name) for name in names if name}
@@ -158,7 +157,7 @@ def _kind(kind: str) -> int:
     return KINDS[settings.one_of("kind", kind, sorted(KINDS))]
 
 
-def _names(given: Any) -> List[str]:
+def _names(given: Any) -> list[str]:
     several = [given] if isinstance(given, (str, int)) else given
     return texts("names", [str(name) for name in several])
 

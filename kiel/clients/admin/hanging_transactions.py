@@ -4,11 +4,9 @@ A transaction hangs if it is open on a partition, but its coordinator does not l
 never writes a marker there, not even at the transaction timeout.
 """
 
-from __future__ import annotations
-
 import time
 import uuid
-from typing import Any, Dict, List, NamedTuple, Optional
+from typing import Any, NamedTuple
 
 from kiel import settings
 from kiel.clients.admin.argument_validation import MAX_INT32, Selection
@@ -56,7 +54,7 @@ class HangingTransaction(NamedTuple):
     coordinator_epoch: int
     start_offset: int
     last_timestamp: int
-    transactional_id: Optional[str]
+    transactional_id: str | None
 
 
 class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
@@ -64,10 +62,10 @@ class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
 
     async def find_hanging_transactions(
         self,
-        topics: Optional[Selection] = None,
-        broker: Optional[int] = None,
+        topics: Selection | None = None,
+        broker: int | None = None,
         max_transaction_timeout_ms: float = MAX_TRANSACTION_TIMEOUT_MS,
-    ) -> Dict[str, Dict[int, List[HangingTransaction]]]:
+    ) -> dict[str, dict[int, list[HangingTransaction]]]:
         """Return {topic: {partition: [:class:`HangingTransaction`]}} for affected partitions. Requires Kafka 3.0.
 
         A transaction that its coordinator will still commit or abort is never included, however old it is.
@@ -110,7 +108,7 @@ class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
         await self._ask((topic, partition), self._at_leaders, WriteTxnMarkersRequest(markers=[marker]), True, deadline)
         return found
 
-    def handle_write_txn_markers_response(self, response: WriteTxnMarkersResponse) -> Dict[TP, Any]:
+    def handle_write_txn_markers_response(self, response: WriteTxnMarkersResponse) -> dict[TP, Any]:
         """Return {(topic, partition): None or BrokerError}."""
         return {
             (topic.name, each.partition_index): error_of(each, "%s[%d]" % (topic.name, each.partition_index))
@@ -129,7 +127,7 @@ class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
             starts = ", ".join(str(each.start_offset) for each in opened) or "none"
             text = "no open transaction starts at offset %d of %s[%d]; start offsets of open transactions: %s"
             raise UsageError(text % (start_offset, topic, partition, starts))
-        hanging: List[HangingTransaction] = checked(await self._hanging({tp: candidates}, deadline))[tp]
+        hanging: list[HangingTransaction] = checked(await self._hanging({tp: candidates}, deadline))[tp]
         if not hanging:
             raise UsageError(
                 "the transaction of producer %d at offset %d of %s[%d] is not hanging; unless it has just ended, "
@@ -138,9 +136,7 @@ class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
             )
         return hanging[0]
 
-    async def _partitions_to_search(
-        self, topics: Optional[Selection], broker: Optional[int], deadline: float
-    ) -> Results:
+    async def _partitions_to_search(self, topics: Selection | None, broker: int | None, deadline: float) -> Results:
         """Return {(topic, partition): None}, and a KielError for each topic or partition that cannot be described."""
         if broker is not None:
             await self._refresh_metadata(deadline)
@@ -156,10 +152,10 @@ class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
         ]
         return {**dict.fromkeys(tps), **failures(selected or {})}
 
-    async def _open_transactions(self, tps: List[TP], deadline: float) -> Results:
+    async def _open_transactions(self, tps: list[TP], deadline: float) -> Results:
         """Return {(topic, partition): [HangingTransaction] or KielError} for all open transactions, hanging or not."""
 
-        def request(these: List[TP]) -> DescribeProducersRequest:
+        def request(these: list[TP]) -> DescribeProducersRequest:
             topics = by_topic(dict.fromkeys(these))
             return DescribeProducersRequest(
                 topics=[TopicRequest(name=name, partition_indexes=list(numbers)) for name, numbers in topics.items()]
@@ -167,7 +163,7 @@ class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
 
         return await self._request_each(tps, self._at_leaders, request, deadline=deadline)
 
-    def handle_describe_producers_response(self, response: DescribeProducersResponse) -> Dict[TP, Any]:
+    def handle_describe_producers_response(self, response: DescribeProducersResponse) -> dict[TP, Any]:
         """Return {(topic, partition): [a HangingTransaction for each open transaction], or BrokerError}."""
         return {
             (topic.name, each.partition_index): error_of(each, "%s[%d]" % (topic.name, each.partition_index))
@@ -187,7 +183,7 @@ class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
             for each in topic.partitions
         }
 
-    async def _hanging(self, candidates: Dict[TP, List[HangingTransaction]], deadline: float) -> Results:
+    async def _hanging(self, candidates: dict[TP, list[HangingTransaction]], deadline: float) -> Results:
         """Return {(topic, partition): the candidates that are hanging, or KielError}."""
         producer_ids = {each.producer_id for found in candidates.values() for each in found}
         known = await self._transactions_of(sorted(producer_ids), deadline) if producer_ids else {}
@@ -214,7 +210,7 @@ class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
             ]
         return {tp: results.get(tp, []) for tp in candidates}
 
-    async def _transactions_of(self, producer_ids: List[int], deadline: float) -> Dict[int, TransactionDescription]:
+    async def _transactions_of(self, producer_ids: list[int], deadline: float) -> dict[int, TransactionDescription]:
         """Return {producer id: its latest transaction}, without the producers that no coordinator knows."""
         listed = await self._list_transactions(deadline, producer_id_filters=producer_ids)
         described = await self._describe_transactions(list(listed), deadline)

@@ -1,8 +1,7 @@
 """Finds what ``kiel groups lag`` shows beside the lag: each partition's owner, and the time of its next record."""
 
-from __future__ import annotations
-
-from typing import Any, Dict, List, Mapping, NamedTuple, Optional, Union
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
 from kiel import clock
 from kiel.clients.admin import Admin
@@ -37,7 +36,7 @@ class _Search(NamedTuple):
     """The ``timestamp`` of the record that was found. If it is None, the search resumes at ``offset``."""
 
     offset: int
-    timestamp: Optional[int] = None
+    timestamp: int | None = None
 
 
 class LagInspector(Admin):
@@ -46,7 +45,7 @@ class LagInspector(Admin):
     def _lookup_deadline(self) -> float:
         return min(self._deadline(), clock.now() + LOOKUP_SECONDS)
 
-    async def owners(self, group: str) -> Dict[TP, GroupMember]:
+    async def owners(self, group: str) -> dict[TP, GroupMember]:
         """Return the member that consumes each partition. A share group's partitions have no single owner."""
         deadline = self._lookup_deadline()
         described = (await self._describe_kafka_groups([group], deadline))[group]
@@ -54,7 +53,7 @@ class LagInspector(Admin):
             raise _lookup_error(described)
         if getattr(described, "kind", None) == SHARE:
             return {}
-        members: List[GroupMember] = getattr(described, "members", [])
+        members: list[GroupMember] = getattr(described, "members", [])
         # Members in Kafka supersede those in ZooKeeper, which keep their owner znodes.
         if not members and self._observer is not None:
             found = await self._query_zookeeper(deadline, self._observer.members(group))
@@ -101,14 +100,14 @@ class LagInspector(Admin):
     async def _fetch(self, offsets: Mapping[TP, int], limit: int, deadline: float) -> Results:
         """Return {(topic, partition): a Span of up to `limit` bytes, None or KielError}."""
 
-        def topic(name: str, starts: Dict[int, int]) -> FetchTopic:
+        def topic(name: str, starts: dict[int, int]) -> FetchTopic:
             partitions = [
                 FetchPartition(partition=number, fetch_offset=offset, partition_max_bytes=limit)
                 for number, offset in starts.items()
             ]
             return FetchTopic(topic=name, partitions=partitions)
 
-        def request(these: List[TP]) -> FetchRequest:
+        def request(these: list[TP]) -> FetchRequest:
             topics = [topic(*item) for item in by_topic({tp: offsets[tp] for tp in these}).items()]
             return FetchRequest(max_wait_ms=0, min_bytes=0, topics=topics)
 
@@ -135,7 +134,7 @@ def _lookup_error(error: KielError) -> KielError:
     return error
 
 
-def _search(fetched: Union[Span, KielError, None], offset: int, deadline: float) -> Union[_Search, KielError]:
+def _search(fetched: Span | KielError | None, offset: int, deadline: float) -> _Search | KielError:
     """Return the result for one partition of a Fetch response. A corrupt batch does not affect the others."""
     if isinstance(fetched, KielError):
         return _lookup_error(fetched)
@@ -145,7 +144,7 @@ def _search(fetched: Union[Span, KielError, None], offset: int, deadline: float)
         return error
 
 
-def _first_record(span: Optional[Span], offset: int, deadline: float) -> _Search:
+def _first_record(span: Span | None, offset: int, deadline: float) -> _Search:
     """Look for the first record at or after `offset` in the complete batches of `span`."""
     for batch in records.batches(span):
         if not batch.is_control:

@@ -1,9 +1,8 @@
 """Copies a consumer group's offsets between ZooKeeper and Kafka, before or after a migration to KRaft."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Set, Union
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from kiel.clients.admin import Admin
 from kiel.clients.admin.groups import OffsetAndMetadata, with_metadata
@@ -18,7 +17,7 @@ from kiel.zookeeper.group_inspector import AccessDenied
 # Kafka stores a commit as one record batch, whose size is limited. In ZooKeeper, it writes one znode at a time.
 PARTITIONS_PER_COMMIT = 500
 
-Commits = Dict[TP, OffsetAndMetadata]
+Commits = dict[TP, OffsetAndMetadata]
 
 
 class CopyPlan(NamedTuple):
@@ -29,19 +28,19 @@ class CopyPlan(NamedTuple):
 
     group: str
     to_zookeeper: bool
-    partitions: List[TP]
-    source: Dict[TP, int]
+    partitions: list[TP]
+    source: dict[TP, int]
     target: Commits
-    missing_topics: List[str]
-    missing_partitions: List[TP]
+    missing_topics: list[str]
+    missing_partitions: list[TP]
 
     @property
-    def changed(self) -> List[TP]:
+    def changed(self) -> list[TP]:
         """An equal offset is not written again, because that would replace its commit metadata."""
         return [tp for tp, offset in self.source.items() if tp not in self.target or self.target[tp].offset != offset]
 
     @property
-    def rewound(self) -> List[TP]:
+    def rewound(self) -> list[TP]:
         return [tp for tp, offset in self.source.items() if tp in self.target and self.target[tp].offset > offset]
 
 
@@ -51,7 +50,7 @@ class CopyStatus(NamedTuple):
     For ``copied`` of them, Kafka has the same offset or a later one.
     """
 
-    topics: List[str]
+    topics: list[str]
     partitions: int
     copied: int
 
@@ -65,10 +64,10 @@ class OffsetCopier(Admin):
 
     def __init__(
         self,
-        brokers: Union[str, Sequence[str]],
-        zk_hosts: Optional[str] = None,
-        zk_options: Optional[Mapping[str, Any]] = None,
-        zookeeper_connect: Optional[str] = None,
+        brokers: str | Sequence[str],
+        zk_hosts: str | None = None,
+        zk_options: Mapping[str, Any] | None = None,
+        zookeeper_connect: str | None = None,
         **client_settings: Any,
     ) -> None:
         if zk_hosts is None:
@@ -161,7 +160,7 @@ class OffsetCopier(Admin):
             found.update({tp: OffsetAndMetadata(offset, "") for tp, offset in offsets.items()})
         return found
 
-    async def _in_kafka(self, group: str, tps: Optional[List[TP]]) -> Commits:
+    async def _in_kafka(self, group: str, tps: list[TP] | None) -> Commits:
         commits = await self._committed(group, self._deadline(), tps)
         return with_metadata(checked(commits, first_error(commits)))
 
@@ -182,11 +181,11 @@ class OffsetCopier(Admin):
                 raise AdminError(results)
 
 
-def _topics_of(tps: Iterable[TP]) -> Set[str]:
+def _topics_of(tps: Iterable[TP]) -> set[str]:
     return {topic for topic, _ in tps}
 
 
-def _existing_partitions(described: Results) -> List[TP]:
+def _existing_partitions(described: Results) -> list[TP]:
     """Return the partitions of {name: Topic or KielError}. Raise any error except that of a missing topic."""
     existing = {name: each for name, each in described.items() if not isinstance(each, UnknownTopicError)}
     checked(existing, first_error(existing))

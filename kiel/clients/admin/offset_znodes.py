@@ -1,10 +1,9 @@
 """Reads the offsets that brokers in ZooKeeper mode store under ``/consumers``. KRaft brokers cannot read them."""
 
-from __future__ import annotations
-
 import json
 import re
-from typing import Any, Dict, List, Mapping, Optional, Sequence, Union
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from kazoo.exceptions import NoNodeError
 from tornado import gen
@@ -41,7 +40,7 @@ class OffsetZnodes(GroupInspector):
     """
 
     def __init__(
-        self, hosts: Union[str, Sequence[str]], setting: str, zk_options: Optional[Mapping[str, Any]], timeout_ms: float
+        self, hosts: str | Sequence[str], setting: str, zk_options: Mapping[str, Any] | None, timeout_ms: float
     ) -> None:
         self._setting = setting
         try:
@@ -55,7 +54,7 @@ class OffsetZnodes(GroupInspector):
     def _renamed(self, error: KielError) -> KielError:
         return type(error)(str(error).replace("zk_hosts", self._setting))
 
-    async def check_cluster(self, cluster_id: Optional[str]) -> None:
+    async def check_cluster(self, cluster_id: str | None) -> None:
         """Raise ZooKeeperError unless this can be the cluster's ZooKeeper. Another would seem to have no offsets."""
         try:
             # Every broker creates this znode when it starts.
@@ -71,23 +70,23 @@ class OffsetZnodes(GroupInspector):
             return
         try:
             stored_id = json.loads(text)["id"]
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             raise MalformedZnode("ZooKeeper at %s: the znode %s holds no cluster id" % (self._address, path)) from None
         if stored_id != cluster_id:
             problem = "belongs to Kafka cluster %s, but the brokers are cluster %s" % (stored_id, cluster_id)
             raise ZooKeeperError(_WRONG_ZOOKEEPER % (self._address, problem))
 
-    async def group_names(self) -> List[str]:
+    async def group_names(self) -> list[str]:
         return sorted(await self._children(self._consumers))
 
-    async def java_members(self, group: str) -> List[str]:
+    async def java_members(self, group: str) -> list[str]:
         """Return the running members of Kafka's old high-level consumer, which registers here."""
         return sorted(await self._children(self._group_path(group) + "/ids"))
 
-    async def topics(self, group: str) -> List[str]:
+    async def topics(self, group: str) -> list[str]:
         return sorted(await self._children(self._group_path(group) + "/offsets"))
 
-    async def offsets(self, group: str, topic: str) -> Dict[TP, int]:
+    async def offsets(self, group: str, topic: str) -> dict[TP, int]:
         """Return a topic's offsets, or raise MalformedZnode."""
         parent = "%s/offsets/%s" % (self._group_path(group), topic)
         found = {}

@@ -1,9 +1,8 @@
 """Per-resource results of admin calls: {resource: value or KielError}."""
 
-from __future__ import annotations
-
 import re
-from typing import Any, Dict, Mapping, Optional, Type
+from collections.abc import Mapping
+from typing import Any
 
 from kiel.exc import AdminError, BrokerError, ClosedError, KielError, as_admin_error
 from kiel.protocol import errors
@@ -13,10 +12,10 @@ from kiel.type_aliases import TP
 # Kafka quotes a config value that it rejects, and the value may be a misplaced password.
 _REJECTED_VALUE = re.compile(r"(Invalid value) .*( for configuration)", re.DOTALL)
 
-Results = Dict[Any, Any]
+Results = dict[Any, Any]
 
 
-def checked(results: Results, primary: Optional[KielError] = None) -> Results:
+def checked(results: Results, primary: KielError | None = None) -> Results:
     """Return `results` if none is a KielError. Otherwise raise AdminError.
 
     That error also has the class and attributes of the only result, or else of a ClosedError or `primary`.
@@ -36,11 +35,11 @@ def failures(results: Mapping[Any, Any]) -> Results:
     return {resource: each for resource, each in results.items() if isinstance(each, KielError)}
 
 
-def first_error(results: Mapping[Any, Any], kind: Type[KielError] = KielError) -> Optional[KielError]:
+def first_error(results: Mapping[Any, Any], kind: type[KielError] = KielError) -> KielError | None:
     return next((each for each in results.values() if isinstance(each, kind)), None)
 
 
-def first_partition_error(results: Mapping[Any, Any]) -> Optional[KielError]:
+def first_partition_error(results: Mapping[Any, Any]) -> KielError | None:
     """Return the first error of a partition, as opposed to a whole topic."""
     return first_error({resource: each for resource, each in results.items() if isinstance(resource, tuple)})
 
@@ -50,7 +49,7 @@ def is_error(result: object, *names: str) -> bool:
     return isinstance(result, BrokerError) and result.name in names
 
 
-def error_of(reported: Struct, about: object) -> Optional[BrokerError]:
+def error_of(reported: Struct, about: object) -> BrokerError | None:
     """Return the BrokerError in a response or one of its structs, or None on success."""
     if not reported.error_code:
         return None
@@ -61,9 +60,9 @@ def error_of(reported: Struct, about: object) -> Optional[BrokerError]:
     return error
 
 
-def by_topic(results: Mapping[TP, Any]) -> Dict[str, Dict[int, Any]]:
+def by_topic(results: Mapping[TP, Any]) -> dict[str, dict[int, Any]]:
     """Convert {(topic, partition): result} to a sorted {topic: {partition: result}}."""
-    found: Dict[str, Dict[int, Any]] = {}
+    found: dict[str, dict[int, Any]] = {}
     for (topic, partition), result in sorted(results.items(), key=lambda item: item[0]):
         found.setdefault(topic, {})[partition] = result
     return found

@@ -1,8 +1,7 @@
 """Admin operations for client quotas."""
 
-from __future__ import annotations
-
-from typing import Any, Dict, List, Mapping, NamedTuple, Optional
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
 from kiel import settings
 from kiel.clients.admin.argument_validation import check_mapping
@@ -24,17 +23,17 @@ class QuotaEntity(NamedTuple):
     The name "<default>" (``DEFAULT_ENTITY``) covers all that have no quota of their own.
     """
 
-    user: Optional[str] = None
-    client_id: Optional[str] = None
-    ip: Optional[str] = None
+    user: str | None = None
+    client_id: str | None = None
+    ip: str | None = None
 
 
 class QuotaAdmin(RequestRouter):
     """Describes and alters client quotas."""
 
     async def describe_quotas(
-        self, user: Optional[str] = None, client_id: Optional[str] = None, ip: Optional[str] = None
-    ) -> Dict[QuotaEntity, Dict[str, float]]:
+        self, user: str | None = None, client_id: str | None = None, ip: str | None = None
+    ) -> dict[QuotaEntity, dict[str, float]]:
         """Return {:class:`QuotaEntity`: {quota name: value}}. Requires Kafka 2.6.
 
         The arguments are filters, and None matches any value.
@@ -53,7 +52,7 @@ class QuotaAdmin(RequestRouter):
 
     def handle_describe_client_quotas_response(
         self, response: client_quotas.DescribeClientQuotasResponse
-    ) -> Dict[str, Any]:
+    ) -> dict[str, Any]:
         """Return {"quotas": {QuotaEntity: {quota name: value}}, or BrokerError}."""
         found = {
             _entity(entry.entity): dict(sorted((each.key, each.value) for each in entry.values))
@@ -62,7 +61,7 @@ class QuotaAdmin(RequestRouter):
         return {"quotas": error_of(response, "quotas") or found}
 
     async def alter_quotas(
-        self, changes: Mapping[QuotaEntity, Mapping[str, Optional[float]]], validate_only: bool = False
+        self, changes: Mapping[QuotaEntity, Mapping[str, float | None]], validate_only: bool = False
     ) -> None:
         """Apply {:class:`QuotaEntity`: {quota name: value}}. None removes a quota. Requires Kafka 2.6.
 
@@ -72,7 +71,7 @@ class QuotaAdmin(RequestRouter):
         check_mapping("changes", changes, "{QuotaEntity: {quota name: value}}", Mapping)
         entries = {entity: _alteration(entity, quotas) for entity, quotas in changes.items()}
 
-        def request(entities: List[QuotaEntity]) -> client_quotas.AlterClientQuotasRequest:
+        def request(entities: list[QuotaEntity]) -> client_quotas.AlterClientQuotasRequest:
             return client_quotas.AlterClientQuotasRequest(
                 entries=[entries[each] for each in entities], validate_only=validate_only
             )
@@ -81,12 +80,12 @@ class QuotaAdmin(RequestRouter):
 
     def handle_alter_client_quotas_response(
         self, response: client_quotas.AlterClientQuotasResponse
-    ) -> Dict[QuotaEntity, Optional[BrokerError]]:
+    ) -> dict[QuotaEntity, BrokerError | None]:
         """Return {QuotaEntity: None or BrokerError}."""
         return {_entity(each.entity): error_of(each, str(_entity(each.entity))) for each in response.entries}
 
 
-def _alteration(entity: QuotaEntity, quotas: Mapping[str, Optional[float]]) -> client_quotas.QuotaAlteration:
+def _alteration(entity: QuotaEntity, quotas: Mapping[str, float | None]) -> client_quotas.QuotaAlteration:
     if not isinstance(entity, QuotaEntity) or entity == QuotaEntity():
         raise ConfigurationError("each key of changes must be a QuotaEntity with a user, client_id or ip")
     operations = [
@@ -100,7 +99,7 @@ def _alteration(entity: QuotaEntity, quotas: Mapping[str, Optional[float]]) -> c
     return client_quotas.QuotaAlteration(entity=_parts(entity), ops=operations)
 
 
-def _parts(entity: QuotaEntity) -> List[client_quotas.QuotaEntityPart]:
+def _parts(entity: QuotaEntity) -> list[client_quotas.QuotaEntityPart]:
     return [
         client_quotas.QuotaEntityPart(
             entity_type=kind, entity_name=None if name == DEFAULT_ENTITY else settings.text(kind, name)
@@ -110,6 +109,6 @@ def _parts(entity: QuotaEntity) -> List[client_quotas.QuotaEntityPart]:
     ]
 
 
-def _entity(parts: List[client_quotas.QuotaEntityPart]) -> QuotaEntity:
+def _entity(parts: list[client_quotas.QuotaEntityPart]) -> QuotaEntity:
     names = {each.entity_type: DEFAULT_ENTITY if each.entity_name is None else each.entity_name for each in parts}
     return QuotaEntity(*map(names.get, _ENTITY_TYPES))

@@ -1,11 +1,10 @@
 """Routes admin requests to the responsible brokers, and retries when a role moves or a broker fails."""
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import itertools
-from typing import Any, Awaitable, Callable, Dict, Iterable, List, Optional, Union
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any
 
 from kiel import clock, futures
 from kiel.clients.admin.per_resource_results import Results, checked, successes
@@ -45,8 +44,8 @@ NO_CANDIDATES = {
 PRELIMINARY_SHARE = 0.8
 
 # {resource: id of the responsible broker, or the KielError from looking it up}
-Routes = Dict[Any, Union[int, KielError]]
-Router = Callable[[List[Any]], Awaitable[Routes]]
+Routes = dict[Any, int | KielError]
+Router = Callable[[list[Any]], Awaitable[Routes]]
 
 
 class RequestRouter(OffsetLookup):
@@ -63,9 +62,9 @@ class RequestRouter(OffsetLookup):
         self,
         resources: Iterable[Any],
         route: Router,
-        request: Callable[[List[Any]], Request],
+        request: Callable[[list[Any]], Request],
         is_change: bool = False,
-        deadline: Optional[float] = None,
+        deadline: float | None = None,
         is_enough: Callable[[Results], bool] = lambda results: False,
     ) -> Results:
         """Return {resource: result or KielError}, retrying until the deadline or until the result `is_enough`.
@@ -109,7 +108,7 @@ class RequestRouter(OffsetLookup):
         route: Callable[..., Awaitable[Routes]],
         request: Request,
         is_change: bool = False,
-        deadline: Optional[float] = None,
+        deadline: float | None = None,
     ) -> Any:
         """Return the result of a request for one resource, or raise its error."""
         return checked(await self._request_each([about], route, lambda _: request, is_change, deadline))[about]
@@ -136,7 +135,7 @@ class RequestRouter(OffsetLookup):
         checked({"metadata": unreachable if unreachable and isinstance(result, DeadlineError) else result})
 
     async def _request_brokers(
-        self, routes: Dict[Any, int], request: Callable[[List[Any]], Request], is_change: bool, deadline: float
+        self, routes: dict[Any, int], request: Callable[[list[Any]], Request], is_change: bool, deadline: float
     ) -> Results:
         """Send one request to each broker of {resource: broker id}, concurrently."""
         by_broker = collections.defaultdict(list)
@@ -149,7 +148,7 @@ class RequestRouter(OffsetLookup):
         return {resource: result for response in responses for resource, result in response.items()}
 
     async def _ask_once(
-        self, broker_id: int, resources: List[Any], request: Request, is_change: bool, deadline: float
+        self, broker_id: int, resources: list[Any], request: Request, is_change: bool, deadline: float
     ) -> Results:
         """Send one request and return {resource: result or KielError}."""
         # Connect first: after a failure here, the request was certainly not sent.
@@ -200,7 +199,7 @@ class RequestRouter(OffsetLookup):
         """Return the error to report when close() or the deadline prevents a retry."""
         return ClosedError("this %s is closed" % type(self).__name__) if self.closing else self._timeout_error(cause)
 
-    def _timeout_error(self, cause: Optional[BaseException]) -> KielError:
+    def _timeout_error(self, cause: BaseException | None) -> KielError:
         """Return the error to report at the deadline."""
         if isinstance(cause, UnknownTopicError):
             return cause
@@ -214,7 +213,7 @@ class RequestRouter(OffsetLookup):
 
     # -- routing functions
 
-    async def _at_controller(self, resources: List[Any]) -> Routes:
+    async def _at_controller(self, resources: list[Any]) -> Routes:
         """Route to the controller. If it is unknown, use any broker, which forwards or rejects the request."""
         if self.cluster.controller_id not in self.cluster.brokers:
             await self.cluster.heal()
@@ -222,7 +221,7 @@ class RequestRouter(OffsetLookup):
             return dict.fromkeys(resources, self.cluster.controller_id)
         return await self._at_any(resources)
 
-    async def _at_any(self, resources: List[Any]) -> Routes:
+    async def _at_any(self, resources: list[Any]) -> Routes:
         """Route to the next broker in the rotation."""
         candidates = self.cluster.in_turn(ROTATION_KEY)
         if not candidates:
@@ -231,7 +230,7 @@ class RequestRouter(OffsetLookup):
         self.cluster.was_asked(ROTATION_KEY, candidates[0])
         return dict.fromkeys(resources, candidates[0])
 
-    async def _at_brokers(self, broker_ids: List[int]) -> Routes:
+    async def _at_brokers(self, broker_ids: list[int]) -> Routes:
         """Route each broker id to that broker."""
         if not set(broker_ids).issubset(self.cluster.brokers):
             await self.cluster.heal()
@@ -240,7 +239,7 @@ class RequestRouter(OffsetLookup):
             each: each if each in known else KielError("the cluster has no broker %d" % each) for each in broker_ids
         }
 
-    async def _at_coordinators(self, groups: List[str], key_type: int = GROUP) -> Routes:
+    async def _at_coordinators(self, groups: list[str], key_type: int = GROUP) -> Routes:
         """Route each consumer group, or transactional id, to its coordinator."""
         (where,) = (await self._at_any([None])).values()
         try:
@@ -262,12 +261,12 @@ class RequestRouter(OffsetLookup):
     def _at_coordinator_of(self, group: str) -> Router:
         """Return a function that routes every resource to the coordinator of `group`."""
 
-        async def route(resources: List[Any]) -> Routes:
+        async def route(resources: list[Any]) -> Routes:
             return dict.fromkeys(resources, (await self._at_coordinators([group]))[group])
 
         return route
 
-    async def _at_leaders(self, tps: List[TP]) -> Routes:
+    async def _at_leaders(self, tps: list[TP]) -> Routes:
         """Route each (topic, partition) to its leader. Refresh the metadata if it has none for one of them."""
         unknown = [tp for tp in tps if self.cluster.leader(*tp) is None]
         unroutable: Routes = {}
@@ -280,7 +279,7 @@ class RequestRouter(OffsetLookup):
                 unroutable = dict.fromkeys(unknown, error)
         return {tp: unroutable.get(tp) or self._leader(*tp) for tp in tps}
 
-    def _leader(self, topic: str, partition: int) -> Union[int, KielError]:
+    def _leader(self, topic: str, partition: int) -> int | KielError:
         about = "%s[%d]" % (topic, partition)
         if topic not in self.cluster.topics and topic in self.cluster.topic_errors:
             return self.cluster.topic_errors[topic]

@@ -1,8 +1,6 @@
 """Extends the group operations to share groups (KIP-932), whose start offsets stand in for committed offsets."""
 
-from __future__ import annotations
-
-from typing import Any, Dict, List, Optional, Union
+from typing import Any
 
 from kiel.clients.admin.groups import SHARE, Group, OffsetAndMetadata, StoredOffset, described_groups, partition_error
 from kiel.clients.admin.offsets import OffsetAdmin
@@ -17,7 +15,7 @@ from kiel.type_aliases import TP
 
 
 class ShareGroupAdmin(OffsetAdmin):
-    async def _describe_share_groups(self, names: List[str], deadline: float) -> Results:
+    async def _describe_share_groups(self, names: list[str], deadline: float) -> Results:
         """Return {name: Group or KielError}, without the groups that are known not to be share groups."""
         if self.cluster.spoken_by_all(ShareGroupDescribeRequest.key) is None:
             return {}
@@ -34,16 +32,16 @@ class ShareGroupAdmin(OffsetAdmin):
         # The broker checks the members' topics only after it has found the share group.
         return isinstance(found.get(group), Group) or is_error(found.get(group), "TOPIC_AUTHORIZATION_FAILED")
 
-    async def _describe_kafka_groups(self, names: List[str], deadline: float) -> Results:
+    async def _describe_kafka_groups(self, names: list[str], deadline: float) -> Results:
         found = await super()._describe_kafka_groups(names, deadline)
         unknown = [name for name, each in found.items() if is_error(each, "GROUP_ID_NOT_FOUND")]
         return {**found, **await self._describe_share_groups(unknown, deadline)} if unknown else found
 
-    def handle_share_group_describe_response(self, response: ShareGroupDescribeResponse) -> Dict[str, Any]:
+    def handle_share_group_describe_response(self, response: ShareGroupDescribeResponse) -> dict[str, Any]:
         """Return {name: Group or BrokerError}."""
         return described_groups(response, SHARE)
 
-    async def _committed(self, group: str, deadline: float, tps: Optional[List[TP]] = None) -> Results:
+    async def _committed(self, group: str, deadline: float, tps: list[TP] | None = None) -> Results:
         found = await super()._committed(group, deadline, tps)
         if found or tps == [] or not await self._is_share_group(group, deadline):
             return found
@@ -53,7 +51,7 @@ class ShareGroupAdmin(OffsetAdmin):
         found = await self._ask(group, self._at_coordinators, request, deadline=deadline)
         return found if tps is None else {tp: found[tp] for tp in tps if tp in found}
 
-    async def _uncommitted_starts(self, group: str, tps: List[TP], deadline: float) -> Results:
+    async def _uncommitted_starts(self, group: str, tps: list[TP], deadline: float) -> Results:
         # A share group starts a new partition at share.auto.offset.reset, by default at the end.
         if not tps or await self._is_share_group(group, deadline):
             return {}
@@ -61,7 +59,7 @@ class ShareGroupAdmin(OffsetAdmin):
 
     def handle_describe_share_group_offsets_response(
         self, response: describe.DescribeShareGroupOffsetsResponse
-    ) -> Dict[str, Any]:
+    ) -> dict[str, Any]:
         """Return {group: {(topic, partition): StoredOffset or BrokerError}, or BrokerError}."""
         return {
             group.group_id: error_of(group, "group %s" % group.group_id)
@@ -75,18 +73,18 @@ class ShareGroupAdmin(OffsetAdmin):
             for group in response.groups
         }
 
-    async def _commit(self, group: str, offsets: Dict[TP, OffsetAndMetadata], deadline: float) -> Results:
+    async def _commit(self, group: str, offsets: dict[TP, OffsetAndMetadata], deadline: float) -> Results:
         if not (offsets and await self._is_share_group(group, deadline)):
             return await super()._commit(group, offsets, deadline)
 
-        def topic(name: str, starts: Dict[int, int]) -> alter.AlterShareGroupOffsetsRequestTopic:
+        def topic(name: str, starts: dict[int, int]) -> alter.AlterShareGroupOffsetsRequestTopic:
             partitions = [
                 alter.AlterShareGroupOffsetsRequestPartition(partition_index=number, start_offset=offset)
                 for number, offset in starts.items()
             ]
             return alter.AlterShareGroupOffsetsRequestTopic(topic_name=name, partitions=partitions)
 
-        def request(these: List[TP]) -> alter.AlterShareGroupOffsetsRequest:
+        def request(these: list[TP]) -> alter.AlterShareGroupOffsetsRequest:
             topics = [topic(*item) for item in by_topic({tp: offsets[tp].offset for tp in these}).items()]
             return alter.AlterShareGroupOffsetsRequest(group_id=group, topics=topics)
 
@@ -94,7 +92,7 @@ class ShareGroupAdmin(OffsetAdmin):
 
     def handle_alter_share_group_offsets_response(
         self, response: alter.AlterShareGroupOffsetsResponse
-    ) -> Union[Results, BrokerError]:
+    ) -> Results | BrokerError:
         """Return {(topic, partition): None or BrokerError}, or a top-level BrokerError."""
         group = response.request.group_id
         return error_of(response, "group %s" % group) or {
@@ -103,11 +101,11 @@ class ShareGroupAdmin(OffsetAdmin):
             for each in topic.partitions
         }
 
-    async def _delete_offsets(self, group: str, tps: List[TP], deadline: float) -> Results:
+    async def _delete_offsets(self, group: str, tps: list[TP], deadline: float) -> Results:
         if not (tps and await self._is_share_group(group, deadline)):
             return await super()._delete_offsets(group, tps, deadline)
 
-        def request(these: List[str]) -> delete.DeleteShareGroupOffsetsRequest:
+        def request(these: list[str]) -> delete.DeleteShareGroupOffsetsRequest:
             topics = [delete.DeleteShareGroupOffsetsRequestTopic(topic_name=name) for name in these]
             return delete.DeleteShareGroupOffsetsRequest(group_id=group, topics=topics)
 
@@ -120,7 +118,7 @@ class ShareGroupAdmin(OffsetAdmin):
 
     def handle_delete_share_group_offsets_response(
         self, response: delete.DeleteShareGroupOffsetsResponse
-    ) -> Union[Results, BrokerError]:
+    ) -> Results | BrokerError:
         """Return {topic: None or BrokerError}, or a top-level BrokerError."""
         results = {each.topic_name: error_of(each, each.topic_name) for each in response.responses}
         return error_of(response, "group %s" % response.request.group_id) or results

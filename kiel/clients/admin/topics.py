@@ -1,11 +1,10 @@
 """Admin operations for topics."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import itertools
-from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Union
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from kiel import clock, escaping, settings
 from kiel.clients.admin import version_errors
@@ -69,26 +68,26 @@ class TopicPartition(NamedTuple):
     stopped brokers, and ``offline`` is then [-1].
     """
 
-    leader: Optional[int]
-    replicas: List[int]
-    isr: List[int]
-    offline: List[int]
+    leader: int | None
+    replicas: list[int]
+    isr: list[int]
+    offline: list[int]
 
 
 class Topic(NamedTuple):
     """A topic. ``partitions`` is {partition: :class:`TopicPartition`}; ``id`` is in Base64 (None before Kafka 2.8)."""
 
     name: str
-    id: Optional[str]
+    id: str | None
     is_internal: bool
-    partitions: Dict[int, TopicPartition]
+    partitions: dict[int, TopicPartition]
 
 
 class _Expected(NamedTuple):
     """What brokers must report after a change: at least this many partitions, and this topic id if it is known."""
 
     partitions: int
-    id: Optional[str] = None
+    id: str | None = None
 
 
 class TopicAdmin(RequestRouter):
@@ -96,11 +95,11 @@ class TopicAdmin(RequestRouter):
 
     async def create_topics(
         self,
-        topics: Union[str, Iterable[str]],
-        partitions: Optional[int] = None,
-        replication: Optional[int] = None,
-        assignment: Optional[Mapping[int, Sequence[int]]] = None,
-        configs: Optional[Mapping[str, Any]] = None,
+        topics: str | Iterable[str],
+        partitions: int | None = None,
+        replication: int | None = None,
+        assignment: Mapping[int, Sequence[int]] | None = None,
+        configs: Mapping[str, Any] | None = None,
         validate_only: bool = False,
         exist_ok: bool = False,
     ) -> None:
@@ -133,9 +132,9 @@ class TopicAdmin(RequestRouter):
                 CreatableTopicConfig(name=name, value=config_text(value)) for name, value in (configs or {}).items()
             ],
         )
-        topic_ids: Dict[str, Optional[str]] = {}
+        topic_ids: dict[str, str | None] = {}
 
-        def request(these: List[str]) -> CreateTopicsRequest:
+        def request(these: list[str]) -> CreateTopicsRequest:
             creating = CreateTopicsRequest(
                 topics=[CreatableTopic(name=name, **topic_fields) for name in these],
                 timeout_ms=self._broker_ms,
@@ -161,13 +160,13 @@ class TopicAdmin(RequestRouter):
             await self._await_leaders(expected, deadline)
         checked(results)
 
-    def handle_create_topics_response(self, response: CreateTopicsResponse) -> Dict[str, Optional[BrokerError]]:
+    def handle_create_topics_response(self, response: CreateTopicsResponse) -> dict[str, BrokerError | None]:
         """Return {topic: None or BrokerError}."""
         # The ids distinguish the new topics from deleted ones that a stale broker still reports.
         getattr(response.request, "topic_ids", {}).update((each.name, _id(each.topic_id)) for each in response.topics)
         return _outcomes(response.topics)
 
-    async def _await_leaders(self, expected: Dict[str, _Expected], deadline: float) -> None:
+    async def _await_leaders(self, expected: dict[str, _Expected], deadline: float) -> None:
         """Wait until the brokers have applied a change. It has succeeded, so a timeout is only logged."""
         brokers = list(self.cluster) if expected else []
         pending = await asyncio.gather(*[self._await_leaders_at(each, expected, deadline) for each in brokers])
@@ -181,7 +180,7 @@ class TopicAdmin(RequestRouter):
                 self.api_timeout_ms,
             )
 
-    async def _await_leaders_at(self, broker_id: int, expected: Dict[str, _Expected], deadline: float) -> List[str]:
+    async def _await_leaders_at(self, broker_id: int, expected: dict[str, _Expected], deadline: float) -> list[str]:
         """Poll one broker, unless it is unavailable. Return the topics that it still lacks at the deadline."""
         pending = list(expected)
         for attempt in itertools.count():
@@ -211,35 +210,35 @@ class TopicAdmin(RequestRouter):
             for each in found.partitions.values()
         )
 
-    async def delete_topics(self, topics: Union[str, Iterable[str]]) -> None:
+    async def delete_topics(self, topics: str | Iterable[str]) -> None:
         """Delete one topic or several, including all their records."""
 
-        def request(these: List[str]) -> DeleteTopicsRequest:
+        def request(these: list[str]) -> DeleteTopicsRequest:
             return DeleteTopicsRequest(
                 topics=[DeleteTopicState(name=name) for name in these], timeout_ms=self._broker_ms
             )
 
         checked(await self._request_each(texts("topics", topics), self._at_controller, request, True))
 
-    def handle_delete_topics_response(self, response: DeleteTopicsResponse) -> Dict[str, Optional[BrokerError]]:
+    def handle_delete_topics_response(self, response: DeleteTopicsResponse) -> dict[str, BrokerError | None]:
         """Return {topic: None or BrokerError}."""
         return _outcomes(response.responses)
 
-    async def list_topics(self, internal: bool = False) -> List[str]:
+    async def list_topics(self, internal: bool = False) -> list[str]:
         """Return the sorted topic names. `internal` includes Kafka's internal topics."""
         return [name for name, topic in (await self._all_topics()).items() if internal or not topic.is_internal]
 
-    async def _all_topics(self, deadline: Optional[float] = None) -> Dict[str, Topic]:
+    async def _all_topics(self, deadline: float | None = None) -> dict[str, Topic]:
         found = await self._ask(None, self._at_any, metadata_request(None), deadline=deadline)
         return dict(sorted(found.items()))
 
     async def describe_topics(
         self,
-        topics: Union[str, Iterable[str], None] = None,
+        topics: str | Iterable[str] | None = None,
         under_replicated: bool = False,
         unavailable: bool = False,
         internal: bool = False,
-    ) -> Dict[str, Topic]:
+    ) -> dict[str, Topic]:
         """Return {name: :class:`Topic`} for the given topics, or for all non-internal topics.
 
         With filters, the result has only the partitions that match one of them, and only topics with such partitions.
@@ -283,7 +282,7 @@ class TopicAdmin(RequestRouter):
                 break
         return found
 
-    def handle_metadata_response(self, response: MetadataResponse) -> Dict[Any, Any]:
+    def handle_metadata_response(self, response: MetadataResponse) -> dict[Any, Any]:
         """Return {topic: Topic or BrokerError}, or {None: {topic: Topic}} for a request for all topics."""
         version = response.decoded_version
         if response.request.topics is None:
@@ -312,7 +311,7 @@ class TopicAdmin(RequestRouter):
     async def create_partitions(
         self,
         totals: Mapping[str, int],
-        assignment: Optional[Mapping[str, Sequence[Sequence[int]]]] = None,
+        assignment: Mapping[str, Sequence[Sequence[int]]] | None = None,
         validate_only: bool = False,
         exist_ok: bool = False,
     ) -> None:
@@ -332,7 +331,7 @@ class TopicAdmin(RequestRouter):
             for topic, added in (assignment or {}).items()
         }
 
-        def request(these: List[str]) -> CreatePartitionsRequest:
+        def request(these: list[str]) -> CreatePartitionsRequest:
             return CreatePartitionsRequest(
                 topics=[
                     CreatePartitionsTopic(name=name, count=totals[name], assignments=replicas.get(name))
@@ -353,11 +352,11 @@ class TopicAdmin(RequestRouter):
             await self._await_leaders({name: _Expected(totals[name]) for name in successes(results)}, deadline)
         checked(results)
 
-    def handle_create_partitions_response(self, response: CreatePartitionsResponse) -> Dict[str, Optional[BrokerError]]:
+    def handle_create_partitions_response(self, response: CreatePartitionsResponse) -> dict[str, BrokerError | None]:
         """Return {topic: None or BrokerError}."""
         return _outcomes(response.results)
 
-    async def delete_records(self, offsets: Mapping[str, Mapping[int, Optional[int]]]) -> Dict[str, Dict[int, int]]:
+    async def delete_records(self, offsets: Mapping[str, Mapping[int, int | None]]) -> dict[str, dict[int, int]]:
         """Delete the records before {topic: {partition: offset}}. None deletes all of a partition's records.
 
         Returns {topic: {partition: new log start offset}}.
@@ -367,7 +366,7 @@ class TopicAdmin(RequestRouter):
             for tp, offset in partition_values("offsets", offsets).items()
         }
 
-        def request(these: List[TP]) -> DeleteRecordsRequest:
+        def request(these: list[TP]) -> DeleteRecordsRequest:
             parts = by_topic({tp: wanted[tp] for tp in these})
             return DeleteRecordsRequest(
                 topics=[
@@ -384,7 +383,7 @@ class TopicAdmin(RequestRouter):
 
         return by_topic(checked(await self._request_each(wanted, self._at_leaders, request, True)))
 
-    def handle_delete_records_response(self, response: DeleteRecordsResponse) -> Dict[TP, Any]:
+    def handle_delete_records_response(self, response: DeleteRecordsResponse) -> dict[TP, Any]:
         """Return {(topic, partition): log start offset or BrokerError}."""
         return {
             (topic.name, each.partition_index): error_of(each, "%s[%d]" % (topic.name, each.partition_index))
@@ -394,7 +393,7 @@ class TopicAdmin(RequestRouter):
         }
 
 
-def metadata_request(names: Optional[List[str]], may_list_all: bool = True) -> MetadataRequest:
+def metadata_request(names: list[str] | None, may_list_all: bool = True) -> MetadataRequest:
     """Build a Metadata request for `names` (None for all topics) with auto-creation disabled."""
     topics = None if names is None else [MetadataRequestTopic(name=name) for name in names]
     request = MetadataRequest(topics=topics, allow_auto_topic_creation=False)
@@ -406,7 +405,7 @@ def _is_under_replicated(partition: TopicPartition) -> bool:
     return len(partition.isr) < len(partition.replicas) or UNKNOWN_BROKER in partition.offline
 
 
-def _topic(reported: MetadataResponseTopic, version: Optional[int]) -> Topic:
+def _topic(reported: MetadataResponseTopic, version: int | None) -> Topic:
     partitions = {
         each.partition_index: TopicPartition(
             each.leader_id if each.leader_id >= 0 else None,
@@ -420,9 +419,9 @@ def _topic(reported: MetadataResponseTopic, version: Optional[int]) -> Topic:
     return Topic(reported.name, _id(reported.topic_id), reported.is_internal, partitions)
 
 
-def _id(topic_id: bytes) -> Optional[str]:
+def _id(topic_id: bytes) -> str | None:
     return None if topic_id == NO_UUID else base64.urlsafe_b64encode(topic_id).decode("ascii").rstrip("=")
 
 
-def _outcomes(results: Iterable[Struct]) -> Dict[str, Optional[BrokerError]]:
+def _outcomes(results: Iterable[Struct]) -> dict[str, BrokerError | None]:
     return {each.name: error_of(each, each.name) for each in results}

@@ -1,9 +1,8 @@
 """Admin operations for transactions."""
 
-from __future__ import annotations
-
 import functools
-from typing import Any, Dict, Iterable, List, NamedTuple, Optional, Union
+from collections.abc import Iterable
+from typing import Any, NamedTuple
 
 from kiel import settings
 from kiel.clients.admin.argument_validation import state_names, texts
@@ -38,8 +37,8 @@ class TransactionDescription(NamedTuple):
     producer_epoch: int
     coordinator: int
     timeout_ms: int
-    start_time_ms: Optional[int]
-    partitions: Dict[str, List[int]]
+    start_time_ms: int | None
+    partitions: dict[str, list[int]]
 
 
 class TransactionAdmin(RequestRouter):
@@ -47,10 +46,10 @@ class TransactionAdmin(RequestRouter):
 
     async def list_transactions(
         self,
-        states: Union[str, Iterable[str], None] = None,
-        producer_ids: Union[int, Iterable[int], None] = None,
-        min_duration_ms: Optional[int] = None,
-    ) -> Dict[str, TransactionListing]:
+        states: str | Iterable[str] | None = None,
+        producer_ids: int | Iterable[int] | None = None,
+        min_duration_ms: int | None = None,
+    ) -> dict[str, TransactionListing]:
         """Return {transactional id: :class:`TransactionListing`}. Requires Kafka 3.0.
 
         :param states: only these states, such as "Ongoing"
@@ -65,11 +64,11 @@ class TransactionAdmin(RequestRouter):
             duration_filter=-1 if min_duration_ms is None else settings.offset("min_duration_ms", min_duration_ms),
         )
 
-    async def _list_transactions(self, deadline: float, **filters: Any) -> Dict[str, TransactionListing]:
+    async def _list_transactions(self, deadline: float, **filters: Any) -> dict[str, TransactionListing]:
         by_broker = checked(await self._request_all_brokers(lambda: ListTransactionsRequest(**filters), deadline))
         return dict(sorted(item for listed in by_broker.values() for item in listed.items()))
 
-    def handle_list_transactions_response(self, response: ListTransactionsResponse) -> Dict[int, Any]:
+    def handle_list_transactions_response(self, response: ListTransactionsResponse) -> dict[int, Any]:
         """Return {broker id: {transactional id: TransactionListing} or BrokerError}."""
         broker_id = response.broker_id
         listings = [
@@ -78,17 +77,17 @@ class TransactionAdmin(RequestRouter):
         ]
         return {broker_id: error_of(response, "broker %d" % broker_id) or {each.id: each for each in listings}}
 
-    async def describe_transactions(self, ids: Union[str, Iterable[str]]) -> Dict[str, TransactionDescription]:
+    async def describe_transactions(self, ids: str | Iterable[str]) -> dict[str, TransactionDescription]:
         """Return {transactional id: :class:`TransactionDescription`} for one id or several. Requires Kafka 3.0."""
         return checked(await self._describe_transactions(texts("ids", ids), self._deadline()))
 
-    async def _describe_transactions(self, ids: List[str], deadline: float) -> Results:
+    async def _describe_transactions(self, ids: list[str], deadline: float) -> Results:
         route = functools.partial(self._at_coordinators, key_type=TRANSACTION)
         return await self._request_each(
             ids, route, lambda these: DescribeTransactionsRequest(transactional_ids=these), deadline=deadline
         )
 
-    def handle_describe_transactions_response(self, response: DescribeTransactionsResponse) -> Dict[str, Any]:
+    def handle_describe_transactions_response(self, response: DescribeTransactionsResponse) -> dict[str, Any]:
         """Return {transactional id: TransactionDescription or BrokerError}."""
         return {
             each.transactional_id: error_of(each, each.transactional_id)

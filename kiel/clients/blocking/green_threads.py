@@ -4,8 +4,6 @@ Monkey-patching turns threads into greenlets that share one OS thread, and async
 greenlets would therefore see kiel's event loop as theirs: Django would refuse their queries, and ``asyncio.run()`` too.
 """
 
-from __future__ import annotations
-
 import _thread
 import asyncio
 import contextlib
@@ -13,19 +11,20 @@ import os
 import selectors
 import sys
 import threading
-from typing import Any, Dict, Iterator, NamedTuple, Optional, Set, Tuple
+from collections.abc import Iterator
+from typing import Any, NamedTuple
 
 
 class _AsyncioState(NamedTuple):
-    loop: Optional[asyncio.AbstractEventLoop] = None
-    task: Optional[asyncio.Task[Any]] = None
-    generator_hooks: Tuple[Any, ...] = (None, None)
+    loop: asyncio.AbstractEventLoop | None = None
+    task: asyncio.Task[Any] | None = None
+    generator_hooks: tuple[Any, ...] = (None, None)
 
 
 # {greenlet of an event loop: its state while it is suspended, or that of the other greenlets while it runs}
-_hidden: Dict[object, _AsyncioState] = {}
+_hidden: dict[object, _AsyncioState] = {}
 # The main greenlets of the OS threads whose switches are traced
-_traced: Set[object] = set()
+_traced: set[object] = set()
 
 
 def are_from_eventlet() -> bool:
@@ -82,7 +81,7 @@ def own_asyncio_state() -> Iterator[None]:
         _traced.add(main)
         previous = library.gettrace()
 
-        def trace(event: str, origin_and_target: Tuple[object, object]) -> None:
+        def trace(event: str, origin_and_target: tuple[object, object]) -> None:
             for each in origin_and_target:
                 if each in _hidden:
                     _hidden[each] = _exchange(_hidden[each])

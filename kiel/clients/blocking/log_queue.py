@@ -4,12 +4,9 @@ A logging handler that produces holds its lock while it waits for the producer's
 same lock as soon as it logged the outage.
 """
 
-from __future__ import annotations
-
 import contextvars
 import functools
 import logging
-from typing import Optional
 
 from kiel import escaping
 from kiel.clients.blocking.threads import Worker
@@ -19,7 +16,7 @@ log = escaping.logger(__package__)
 # Further log records are dropped and counted while this many wait for a handler.
 MAX_QUEUED = 10000
 
-_current: contextvars.ContextVar[Optional[LogQueue]] = contextvars.ContextVar("kiel.log_queue", default=None)
+_current: contextvars.ContextVar[LogQueue | None] = contextvars.ContextVar("kiel.log_queue", default=None)
 
 
 def _divert(record: logging.LogRecord) -> bool:

@@ -1,20 +1,15 @@
 """Pauses the producers' threads for a fork, and flushes them when the process ends."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys
 import threading
-from typing import TYPE_CHECKING, Dict, List, Set, Tuple
 
 from kiel import escaping
 from kiel.clients.blocking import green_threads
 from kiel.exc import DeadlineError, UsageError
-
-if TYPE_CHECKING:
-    from kiel.clients.blocking.producer_thread import ProducerThread
-    from kiel.clients.blocking.threads import DaemonThread
+lazy from kiel.clients.blocking.producer_thread import ProducerThread
+lazy from kiel.clients.blocking.threads import DaemonThread
 
 log = escaping.logger(__package__)
 
@@ -25,12 +20,12 @@ EXIT_TIMEOUT_MS = 5000
 FORK_TIMEOUT_SECONDS = 5.0
 
 # A forked child keeps its parent's entries: finalizing their event loops would disturb the parent's sockets.
-_open_threads: Set[ProducerThread] = set()
+_open_threads: set[ProducerThread] = set()
 # {id of a forking thread: (the threads that it has paused, those that stayed busy)}. A threading.local that
 # predates monkey-patching would be shared by all green threads.
-_forks: Dict[int, Tuple[List[DaemonThread], List[DaemonThread]]] = {}
+_forks: dict[int, tuple[list[DaemonThread], list[DaemonThread]]] = {}
 # The ids of the multiprocessing children that close their producers at exit
-_watched: Set[int] = set()
+_watched: set[int] = set()
 _EXIT_THREAD = "kiel-producer-exit"
 
 
@@ -52,7 +47,7 @@ def unregister(thread: ProducerThread) -> None:
     _open_threads.discard(thread)
 
 
-def _own_threads() -> List[ProducerThread]:
+def _own_threads() -> list[ProducerThread]:
     return [each for each in list(_open_threads) if each.pid == os.getpid()]
 
 
@@ -91,7 +86,7 @@ def _register_in_multiprocessing_child() -> None:
         multiprocessing.util.Finalize(None, _close_after_other_threads, exitpriority=-1)
 
 
-def _other_threads() -> List[threading.Thread]:
+def _other_threads() -> list[threading.Thread]:
     """Return the threads that the process waits for before it exits, except for the main thread and kiel's."""
     found = [each for each in threading.enumerate() if not each.daemon and each.is_alive()]
     return [each for each in found if each is not threading.main_thread() and each.name != _EXIT_THREAD]

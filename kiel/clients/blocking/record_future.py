@@ -1,12 +1,11 @@
 """The Future that BlockingProducer.produce() returns."""
 
-from __future__ import annotations
-
 import concurrent.futures
 import functools
 import os
 import time
-from typing import TYPE_CHECKING, Any, Callable, List, Optional, Union
+from collections.abc import Callable
+from typing import Any
 
 from kiel import clock, escaping
 from kiel.clients.blocking.threads import Latch
@@ -14,9 +13,7 @@ from kiel.clients.record import RecordMetadata
 from kiel.exc import UsageError
 from kiel.producing.spans import Traced
 from kiel.stored_errors import reset_traceback
-
-if TYPE_CHECKING:
-    from kiel.clients.blocking.producer_thread import ProducerThread
+lazy from kiel.clients.blocking.producer_thread import ProducerThread
 
 log = escaping.logger(__package__)
 
@@ -39,9 +36,9 @@ class RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # gene
     def __init__(self, owner: ProducerThread, topic: str) -> None:
         self.topic = topic
         self._owner = owner
-        self._outcome: Union[RecordMetadata, BaseException, None] = None
+        self._outcome: RecordMetadata | BaseException | None = None
         # They are called in the thread that sets the outcome. Whoever removes one calls it.
-        self._listeners: List[Callable[[], object]] = []
+        self._listeners: list[Callable[[], object]] = []
 
     def cancel(self) -> bool:
         return False
@@ -55,21 +52,21 @@ class RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # gene
     def done(self) -> bool:
         return self._outcome is not None
 
-    def result(self, timeout: Optional[float] = None) -> RecordMetadata:
+    def result(self, timeout: float | None = None) -> RecordMetadata:
         outcome = self._wait(timeout)
         if isinstance(outcome, BaseException):
             self._log_traceback = False
             raise reset_traceback(outcome)
         return outcome
 
-    def exception(self, timeout: Optional[float] = None) -> Optional[BaseException]:
+    def exception(self, timeout: float | None = None) -> BaseException | None:
         outcome = self._wait(timeout)
         if isinstance(outcome, BaseException):
             self._log_traceback = False
             return outcome
         return None
 
-    def _wait(self, timeout: Optional[float]) -> Union[RecordMetadata, BaseException]:
+    def _wait(self, timeout: float | None) -> RecordMetadata | BaseException:
         if self._outcome is None:
             if self._owner.pid != os.getpid():
                 raise UsageError("this record was produced before a fork; only the parent process gets its result")
@@ -97,7 +94,7 @@ class RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # gene
         if self._listeners:
             self._notify()
 
-    def set_exception(self, exception: Optional[BaseException]) -> None:
+    def set_exception(self, exception: BaseException | None) -> None:
         self._owner.release(self, exception)
         self._outcome = exception
         self._notify()
@@ -153,7 +150,7 @@ class _BaseAttribute:
     def __init__(self, name: str) -> None:
         self._name = name
 
-    def __get__(self, future: Optional[RecordFuture], _: object = None) -> Any:
+    def __get__(self, future: RecordFuture | None, _: object = None) -> Any:
         if future is None:
             return self
         future.initialize_base()

@@ -1,7 +1,5 @@
 """The daemon threads of a BlockingProducer. None relies on Python's fork hooks, which uWSGI does not call."""
 
-from __future__ import annotations
-
 import collections
 import concurrent.futures
 import contextlib
@@ -9,7 +7,8 @@ import contextvars
 import os
 import threading
 import traceback
-from typing import Any, Callable, Deque, List, Optional
+from collections.abc import Callable
+from typing import Any
 
 from kiel.clients.blocking import green_threads
 
@@ -30,7 +29,7 @@ class Latch:
             self.is_set = True
             self._lock.release()
 
-    def wait(self, seconds: Optional[float]) -> bool:
+    def wait(self, seconds: float | None) -> bool:
         if not self.is_set:
             if seconds is None or seconds > threading.TIMEOUT_MAX / 2:
                 is_acquired = self._lock.acquire()
@@ -53,8 +52,8 @@ class DaemonThread:
         self._name = name
         self._claim = threading.Lock()
         self._ended = Latch()
-        self._thread: Optional[threading.Thread] = None
-        self._ident: Optional[int] = None
+        self._thread: threading.Thread | None = None
+        self._ident: int | None = None
         # Monkey-patching replaces this function.
         self._get_ident = threading.get_ident
 
@@ -88,7 +87,7 @@ class DaemonThread:
         """Whether gevent or eventlet has patched threads since. Their locks cannot wait for an OS thread."""
         return self._get_ident is not threading.get_ident and green_threads.are_in_use()
 
-    def join(self, seconds: Optional[float]) -> bool:
+    def join(self, seconds: float | None) -> bool:
         """Return whether the thread has ended within `seconds`."""
         if not self._ended.wait(seconds):
             return False
@@ -102,7 +101,7 @@ class Worker:
 
     def __init__(self, name: str) -> None:
         self.thread = DaemonThread(name)
-        self.calls: Deque[Optional[Callable[[], None]]] = collections.deque()
+        self.calls: collections.deque[Callable[[], None] | None] = collections.deque()
         # Releasing it wakes the thread. An Event would create a lock for each wait, possibly after monkey-patching.
         self._wakeup = threading.Lock()
         self._pid = os.getpid()
@@ -110,7 +109,7 @@ class Worker:
     def start(self) -> None:
         self.thread.start(self._run)
 
-    def submit(self, call: Optional[Callable[[], None]]) -> None:
+    def submit(self, call: Callable[[], None] | None) -> None:
         """Queue `call`. None ends the thread."""
         self.calls.append(call)
         if self._wakeup.locked():
@@ -156,8 +155,8 @@ class Executor(concurrent.futures.ThreadPoolExecutor):
     def __init__(self, owner: DaemonThread) -> None:
         super().__init__()
         self._owner = owner
-        self.workers: List[Worker] = []
-        self.idle: List[Worker] = []
+        self.workers: list[Worker] = []
+        self.idle: list[Worker] = []
 
     def submit(self, function: Callable[..., Any], *arguments: Any) -> concurrent.futures.Future[Any]:  # type: ignore[override]
         future: concurrent.futures.Future[Any] = concurrent.futures.Future()
@@ -178,7 +177,7 @@ class Executor(concurrent.futures.ThreadPoolExecutor):
             worker.submit(run)
         return future
 
-    def _take_worker(self) -> Optional[Worker]:
+    def _take_worker(self) -> Worker | None:
         if self._owner.predates_patching:  # Its event loop would never yield to a green thread.
             return None
         if self.idle:

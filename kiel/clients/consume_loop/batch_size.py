@@ -11,29 +11,25 @@ MAX_RECORDS = 1000
 MAX_GROWTH = 4
 
 
-class BatchSize(object):
+class BatchSize:
     """Counts the records that kiel delivers, including those that an override omits."""
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         self.max_records = MAX_RECORDS
         self._allowed = 1
         self._per_second = 0.0
 
-    def limit(self, seconds):
-        # type: (float) -> int
+    def limit(self, seconds: float) -> int:
         """Return the size of a batch that should end within `seconds`."""
         fitting = int(self._per_second * max(SHORT_SECONDS, min(seconds, TARGET_SECONDS)))
         return max(1, min(fitting, self._allowed, self.max_records))
 
-    def finished(self, delivered, handled, seconds):
-        # type: (int, int, float) -> None
+    def finished(self, delivered: int, handled: int, seconds: float) -> None:
         self._allowed = max(self._allowed, MAX_GROWTH * delivered)
         if handled:
             # A filtered batch cannot end early, so it must fit even if the override omits almost none of it.
             self._per_second = handled / max(seconds, 1e-6)
 
-    def failed(self):
-        # type: () -> None
+    def failed(self) -> None:
         """The rest of a failed batch is deserialized again, so frequent failures call for smaller batches."""
         self._allowed = max(1, min(self._allowed, self.max_records) // 2)

@@ -1,15 +1,12 @@
 """What may be acknowledged while a loop's handler runs: by the handler, by a transaction, or by other code."""
 
 import weakref
+from typing import Any
+
+lazy from tornado.concurrent import Future
 
 from kiel.consuming.handler_call import current_call
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, List, Optional  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.clients.consume_loop.loop_batch import LoopBatch  # noqa: F401
+lazy from kiel.clients.consume_loop.loop_batch import LoopBatch
 
 WITHOUT_TOPIC = (
     "acknowledge() without a topic has no effect on the running call of consume_until_closed(); with batch=True, "
@@ -26,25 +23,23 @@ OUTSIDE_HANDLER = (
 )
 
 
-class CallAcknowledgements(object):
+class CallAcknowledgements:
     """The rules for one LoopBatch.
 
     ``attempt`` ends with the current series of calls, and ``work`` has the Futures that its latest call returned.
     """
 
-    def __init__(self, batch):
-        # type: (LoopBatch) -> None
+    def __init__(self, batch: LoopBatch) -> None:
         # A reference cycle would keep the batch's records until the next garbage collection.
-        self._batch = weakref.proxy(batch)  # type: LoopBatch
-        self.attempt = None  # type: Optional[Future[None]]
-        self.work = []  # type: List[Future[Any]]
+        self._batch: LoopBatch = weakref.proxy(batch)
+        self.attempt: Future[None] | None = None
+        self.work: list[Future[Any]] = []
         self.has_committed_call = False  # whether a transaction has included a running call's input
         self._is_acknowledged_by_other = False
 
     # -- acknowledge()
 
-    def allow(self, is_named):
-        # type: (bool) -> bool
+    def allow(self, is_named: bool) -> bool:
         """Return whether ``acknowledge()`` takes effect now. Only a batch handler knows that its batch is finished."""
         batch = self._batch
         if not batch.is_running:
@@ -69,20 +64,17 @@ class CallAcknowledgements(object):
         return False
 
     @property
-    def has_finished_call(self):
-        # type: () -> bool
+    def has_finished_call(self) -> bool:
         """Whether other code has acknowledged a call that has returned, even if the loop has yet to resume."""
         if not self._is_acknowledged_by_other or not self.work:
             return False
         return all(_has_ended(each) and each.exception() is None for each in self.work)
 
-    def _is_called_by_handler(self):
-        # type: () -> bool
+    def _is_called_by_handler(self) -> bool:
         call = current_call()
         return call is not None and call.batch is not None and call.batch.acknowledgements is self
 
-    def undo_if_abandoned(self):
-        # type: () -> None
+    def undo_if_abandoned(self) -> None:
         """Redeliver a batch that other code has acknowledged, but the handler has not finished. A commit is final."""
         if not self._is_acknowledged_by_other or self.attempt is None:
             return
@@ -96,12 +88,10 @@ class CallAcknowledgements(object):
 
     # -- transactions
 
-    def acknowledge_finished(self):
-        # type: () -> None
+    def acknowledge_finished(self) -> None:
         self._acknowledge_before(self._batch.handled)
 
-    def acknowledge_running(self):
-        # type: () -> None
+    def acknowledge_running(self) -> None:
         """Also acknowledge the running call's input, because a transaction is committing its output."""
         batch = self._batch
         if batch.is_running:
@@ -109,8 +99,7 @@ class CallAcknowledgements(object):
             count = len(batch.items)
             self._acknowledge_before(count if batch.is_one_call else min(batch.handled + 1, count))
 
-    def _acknowledge_before(self, index):
-        # type: (int) -> None
+    def _acknowledge_before(self, index: int) -> None:
         batch = self._batch
         count = batch.records_before(index)
         if not batch.is_running or count <= batch.tracked.finished:
@@ -121,8 +110,7 @@ class CallAcknowledgements(object):
         else:
             batch.assignment.acknowledge_first(batch.tracked, count)
 
-    def rewind_committed_call(self):
-        # type: () -> None
+    def rewind_committed_call(self) -> None:
         """Retry a record whose call fails after its transaction, which may not have been all of its work."""
         batch = self._batch
         if batch.is_one_call or batch.tracked.finished <= batch.records_before(batch.handled):
@@ -131,6 +119,5 @@ class CallAcknowledgements(object):
             batch.rewind(partition, offsets[0])
 
 
-def _has_ended(future):
-    # type: (Future[Any]) -> bool
+def _has_ended(future: Future[Any]) -> bool:
     return future.done() and not future.cancelled()

@@ -4,24 +4,21 @@ A ``gen.coroutine`` never ends after a BaseException, which includes the Cancell
 """
 
 import sys
+from collections.abc import Iterator
+from typing import Any
 
 from tornado.concurrent import Future, future_set_exc_info
 from tornado.ioloop import IOLoop
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Iterator  # noqa: F401
 
-
-def run(steps):
-    # type: (Iterator[Future[Any]]) -> Future[None]
+def run(steps: Iterator[Future[Any]]) -> Future[None]:
     """Resume `steps` after each Future that it yields has ended. Return a Future of its own end."""
-    done = Future()  # type: Future[None]
+    done: Future[None] = Future()
     _advance(steps, done)
     return done
 
 
-def _advance(steps, done):
-    # type: (Iterator[Future[Any]], Future[None]) -> None
+def _advance(steps: Iterator[Future[Any]], done: Future[None]) -> None:
     try:
         for step in steps:
             if not step.done():

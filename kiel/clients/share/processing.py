@@ -1,10 +1,9 @@
 """Attaches the engine of ``process()`` to a ShareConsumer."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
-from typing import TYPE_CHECKING, Any, Callable, Dict, Optional, Set
+from collections.abc import Callable
+from typing import Any
 
 from kiel import futures
 from kiel.clients import internal_api
@@ -18,12 +17,10 @@ from kiel.processing.context import ProcessingContext
 from kiel.processing.share_group_runner import ShareGroupRunner
 from kiel.processing.share_record_tracker import ShareRecordTracker
 from kiel.share.fetcher import ShareFetcher
-
-if TYPE_CHECKING:
-    from kiel.clients.share import ShareConsumer
+lazy from kiel.clients.share import ShareConsumer
 
 
-def _validate(consumer: ShareConsumer, given: Dict[str, Any]) -> options.Options:
+def _validate(consumer: ShareConsumer, given: dict[str, Any]) -> options.Options:
     """Apply the defaults and checks of a consumer group's process()."""
     parameters = inspect.signature(GroupConsumer.process).parameters.values()
     values = {each.name: each.default for each in parameters if each.default is not each.empty}
@@ -42,14 +39,14 @@ class ShareProcessing(BaseProcessing[ProcessingContext]):
 
     group_kind = "share group"
     _consumer: ShareConsumer
-    _runner: Optional[ShareGroupRunner]
+    _runner: ShareGroupRunner | None
 
     def __init__(
         self,
         consumer: ShareConsumer,
-        client_settings: Dict[str, Any],
+        client_settings: dict[str, Any],
         handler: Callable[..., Any],
-        arguments: Dict[str, Any],
+        arguments: dict[str, Any],
         fetcher: ShareFetcher,
         holds: DeserializerHolds,
     ) -> None:
@@ -92,6 +89,6 @@ class ShareProcessing(BaseProcessing[ProcessingContext]):
         """Stop processing. Return a Future that resolves when every record is acknowledged or released."""
         return futures.resolved(None) if self._runner is None else self._runner.drain(handler_deadline, deadline)
 
-    def release_topics(self, removed: Set[str]) -> None:
+    def release_topics(self, removed: set[str]) -> None:
         if self._runner is not None:
             self._runner.release_topics(removed)

@@ -1,8 +1,7 @@
 """When a ShareConsumer is ready. The broker keeps its positions, and sets them at a partition's first fetch."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, Collection, Optional
+from collections.abc import Collection
+from typing import Any
 
 from kiel.clients import internal_api
 from kiel.clients.readiness import Readiness, Scope
@@ -11,9 +10,7 @@ from kiel.protocol.share_group_describe import ShareGroupDescribeRequest
 from kiel.share.fetcher import ShareFetcher
 from kiel.share.member import ShareContext
 from kiel.stored_errors import reset_traceback
-
-if TYPE_CHECKING:
-    from kiel.clients.share import ShareConsumer
+lazy from kiel.clients.share import ShareConsumer
 
 
 class ShareReadiness(Readiness):
@@ -31,7 +28,7 @@ class ShareReadiness(Readiness):
         is_left_to_process = internal_api.is_processing(consumer) and not internal_api.is_connected(consumer)
         return is_left_to_process or super()._is_starting()
 
-    def _pending(self, scope: Scope) -> Optional[str]:
+    def _pending(self, scope: Scope) -> str | None:
         group = self._group
         topics = scope.topics
         if topics.issuperset(group.subscription.topics):

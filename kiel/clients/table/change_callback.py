@@ -1,9 +1,8 @@
 """Calls a Table's ``on_change``, and compares the contents before and after a reload."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import Any, Callable, Iterator, Mapping, Optional
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
 
 from kiel import awaitable_results, callback_errors, clock, escaping
 from kiel.background_tasks import BackgroundTasks
@@ -18,16 +17,16 @@ class ChangeCallback:
     """``running_since`` is when the current call began, or None between calls."""
 
     def __init__(self, topic: str, tasks: BackgroundTasks) -> None:
-        self.running_since: Optional[float] = None
+        self.running_since: float | None = None
         self._topic = topic
         self._tasks = tasks
         self._warnings = LogOnce(log, INTERVAL_SECONDS)
 
     async def call(
         self,
-        on_change: Optional[Callable[..., object]],
-        change: Optional[Change[Any, Any]],
-        on_started: Optional[Callable[[], None]] = None,
+        on_change: Callable[..., object] | None,
+        change: Change[Any, Any] | None,
+        on_started: Callable[[], None] | None = None,
     ) -> None:
         """Wait for the callback, and log its error. Do nothing without a callback or a change.
 
@@ -58,7 +57,7 @@ class ChangeCallback:
             self.running_since = None
 
 
-def differences(old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[Optional[Change[K, V]]]:
+def differences(old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[Change[K, V] | None]:
     """Yield each change, and None for each other key, so that the caller can work in slices."""
     for key, value in new.items():
         before = old.get(key)

@@ -5,11 +5,10 @@ candidate, so only its origin is stored. A key with records in several partition
 a winner can be followed by a record with a lower timestamp, or be removed by retention.
 """
 
-from __future__ import annotations
-
 import collections
 import itertools
-from typing import Any, Callable, Deque, Dict, Generic, Iterable, Iterator, List, Optional, Tuple, TypeVar
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, TypeVar
 
 from kiel.exc import ConfigurationError
 from kiel.protocol.records import Record
@@ -18,7 +17,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 # (key, old value, new value). None means that the key is absent.
-Change = Tuple[K, Optional[V], Optional[V]]
+Change = tuple[K, V | None, V | None]
 
 # An origin is a record's timestamp, partition and offset in one integer, which is far smaller than a tuple.
 # The winner has the highest origin.
@@ -37,7 +36,7 @@ def _partition(origin: int) -> int:
     return (origin & _PARTITION_BITS) >> _PARTITION_SHIFT
 
 
-class Contents(Generic[K, V]):
+class Contents[K, V]:
     """``values`` is the dict that the table serves.
 
     :param decodes_keys: whether keys arrive as bytes, to be decoded as UTF-8
@@ -51,18 +50,18 @@ class Contents(Generic[K, V]):
         on_invalid_key: Callable[[Record, str], None],
         on_moved_key: Callable[[Record, int], None],
     ) -> None:
-        self.values: Dict[K, V] = {}
+        self.values: dict[K, V] = {}
         # Set by the first key that cannot be hashed
-        self.key_error: Optional[ConfigurationError] = None
+        self.key_error: ConfigurationError | None = None
         self._decodes_keys = decodes_keys
         self._on_invalid_key = on_invalid_key
         self._on_moved_key = on_moved_key
         # This includes deleted keys, because another partition may still deliver an older value.
-        self._origins: Dict[K, int] = {}
-        self._moved: Dict[K, Dict[int, Tuple[int, Optional[V]]]] = {}  # {key: {partition: (origin, value)}}
-        self._tombstones: Deque[Tuple[float, K, int]] = collections.deque()  # (time applied, key, origin)
+        self._origins: dict[K, int] = {}
+        self._moved: dict[K, dict[int, tuple[int, V | None]]] = {}  # {key: {partition: (origin, value)}}
+        self._tombstones: collections.deque[tuple[float, K, int]] = collections.deque()  # (time applied, key, origin)
 
-    def apply(self, records: Iterable[Record], now: float, changes: Optional[List[Change[K, V]]] = None) -> None:
+    def apply(self, records: Iterable[Record], now: float, changes: list[Change[K, V]] | None = None) -> None:
         """Store the records, and append the changes to `changes` unless that is None."""
         values = self.values
         origins = self._origins
@@ -116,7 +115,7 @@ class Contents(Generic[K, V]):
             )
             self.key_error = ConfigurationError(text % (record.topic, record.partition, record.offset, error))
 
-    def _apply_moved(self, key: K, record: Record, origin: int) -> Optional[Change[K, V]]:
+    def _apply_moved(self, key: K, record: Record, origin: int) -> Change[K, V] | None:
         previous = self._origins[key]
         if previous != _MOVED:
             if not self._moved:
@@ -132,7 +131,7 @@ class Contents(Generic[K, V]):
         new_winner, value = max(candidates.values())
         return None if new_winner == winner else self._store(key, value)
 
-    def _store(self, key: K, value: Optional[V]) -> Optional[Change[K, V]]:
+    def _store(self, key: K, value: V | None) -> Change[K, V] | None:
         old = self.values.get(key)
         if value is None:
             self.values.pop(key, None)
@@ -146,7 +145,7 @@ class Contents(Generic[K, V]):
 
     # -- retention
 
-    def find_expired(self, starts: Dict[int, int]) -> Iterator[List[K]]:
+    def find_expired(self, starts: dict[int, int]) -> Iterator[list[K]]:
         """Yield, in steps, the keys that may have a record before {partition: log start offset}. Change none yet."""
         limits = {partition << _PARTITION_SHIFT: start for partition, start in starts.items()}
         limits[_MOVED] = 1
@@ -155,7 +154,7 @@ class Contents(Generic[K, V]):
             step = itertools.islice(items, STEP_KEYS)
             yield [key for key, origin in step if origin & _OFFSET_BITS < limits.get(origin & _PARTITION_BITS, 0)]
 
-    def expire(self, key: K, starts: Dict[int, int]) -> Optional[Change[K, V]]:
+    def expire(self, key: K, starts: dict[int, int]) -> Change[K, V] | None:
         """Remove the expired records of a key from ``find_expired``."""
         candidates = self._moved.get(key, {})
         remaining = {
@@ -188,7 +187,7 @@ class Contents(Generic[K, V]):
     def release(self) -> Iterator[None]:
         """Free everything in steps, except a ``values`` that the application is still iterating over."""
         self._tombstones.clear()
-        objects: List[Any] = []
+        objects: list[Any] = []
         while self._origins:
             for _ in range(min(STEP_KEYS, len(self._origins))):
                 key, _ = self._origins.popitem()

@@ -5,23 +5,13 @@ switch threads there. ``list`` asks for the length at that point, and ``dict`` l
 are therefore properties that return the dict's own methods, by way of ``attrgetter``, which is written in C.
 """
 
-from __future__ import annotations
-
 import operator
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from typing import (
     TYPE_CHECKING,
     Any,
-    Callable,
-    Dict,
-    ItemsView,
-    Iterator,
-    KeysView,
-    Mapping,
     NoReturn,
-    Optional,
     TypeVar,
-    Union,
-    ValuesView,
 )
 
 from kiel.exc import UsageError
@@ -56,7 +46,7 @@ class DictProxy(Mapping[K, V]):
         self._values: Any = self._dict
         self._items: Any = self._dict
 
-    def _serve(self, new: Dict[K, V]) -> None:
+    def _serve(self, new: dict[K, V]) -> None:
         self._dict, self._keys, self._values, self._items = new, new.keys(), new.values(), new.items()
 
     if TYPE_CHECKING:
@@ -71,16 +61,16 @@ class DictProxy(Mapping[K, V]):
         __len__ = _forward("_dict.__len__")
 
         # Type checkers use the overloads of Mapping.get.
-        def get(self, key: K, default: Optional[T] = None) -> Union[V, T, None]:
+        def get(self, key: K, default: T | None = None) -> V | T | None:
             """Return the key's value, or `default`."""
             return self._dict.get(key, default)
 
     def __contains__(self, key: object) -> bool:
         return key in self._dict
 
-    def copy(self) -> Dict[K, V]:
+    def copy(self) -> dict[K, V]:
         """Return the current contents as a new dict. The values are shared."""
-        copied: Dict[K, V] = self._dict.copy()
+        copied: dict[K, V] = self._dict.copy()
         return copied
 
     def keys(self) -> KeysView[K]:

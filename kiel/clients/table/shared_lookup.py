@@ -1,16 +1,15 @@
 """Shares a retrying lookup between callers that may time out."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import Awaitable, Callable, Generic, Optional, TypeVar
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
 
 from kiel import futures
 
 T = TypeVar("T")
 
 
-class SharedLookup(Generic[T]):
+class SharedLookup[T]:
     """Runs one `look_up` at a time.
 
     Cancelling a metadata lookup does not end its retries. With one lookup per caller, they would pile up during
@@ -19,7 +18,7 @@ class SharedLookup(Generic[T]):
 
     def __init__(self, look_up: Callable[[], Awaitable[T]]) -> None:
         self._look_up = look_up
-        self._latest: Optional[asyncio.Future[T]] = None
+        self._latest: asyncio.Future[T] | None = None
         self._ended = futures.Bell()
 
     async def result(self) -> T:

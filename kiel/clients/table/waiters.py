@@ -1,11 +1,10 @@
 """The calls that wait for a Table. An update wakes only those whose offset it has reached."""
 
-from __future__ import annotations
-
 import asyncio
 import bisect
 import itertools
-from typing import Any, Callable, Dict, List, NamedTuple, Optional, Tuple
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
 from kiel import clock, futures
 
@@ -27,13 +26,13 @@ class Waiters:
     def __init__(self, state: Callable[[], object]) -> None:
         self._state = state
         self._last_state: object = None
-        self._all: Dict[asyncio.Future[None], None] = {}  # an ordered set
+        self._all: dict[asyncio.Future[None], None] = {}  # an ordered set
         # Sorted lists of (offset, tie-breaker, Future)
-        self._by_offset: Dict[Tuple[OffsetOf, int], List[Tuple[int, int, asyncio.Future[None]]]] = {}
+        self._by_offset: dict[tuple[OffsetOf, int], list[tuple[int, int, asyncio.Future[None]]]] = {}
         self._numbers = itertools.count()
         self._is_scheduled = False
 
-    async def wait(self, target: Optional[Target], lookup: Optional[asyncio.Future[Any]], deadline: float) -> None:
+    async def wait(self, target: Target | None, lookup: asyncio.Future[Any] | None, deadline: float) -> None:
         """Wait until the state changes, `target` is reached, `lookup` ends or `deadline` passes."""
         self._check_state()
         loop = asyncio.get_running_loop()

@@ -1,14 +1,12 @@
 """Runs a GroupedConsumer's ``allocator_fn`` as an assignor of the classic group protocol."""
 
 import zlib
+from collections.abc import Callable, Iterator
+from typing import Any
 
 from kiel.groups.protocol import JavaProtocol, by_topic
 from kiel.zookeeper import shares
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Iterator, Optional  # noqa: F401
-
-    from kiel.coordination.members.group_leader import Members, Partitions  # noqa: F401
+lazy from kiel.coordination.members.group_leader import Members, Partitions
 
 
 class AllocatorAssignor(JavaProtocol):
@@ -17,17 +15,14 @@ class AllocatorAssignor(JavaProtocol):
     # It is the same for every function, so that a rolling deploy can change the function.
     name = "kiel-allocator"  # type: ignore[assignment]
 
-    def __init__(self, allocator_fn, member_name):
-        # type: (Callable[..., Any], Callable[[], str]) -> None
+    def __init__(self, allocator_fn: Callable[..., Any], member_name: Callable[[], str]) -> None:
         self._allocator_fn = allocator_fn
         self._member_name = member_name
 
-    def user_data(self, generation, previous):
-        # type: (int, object) -> bytes
+    def user_data(self, generation: int, previous: object) -> bytes:
         return self._member_name().encode("utf-8")
 
-    def assign_in_steps(self, members, partitions):
-        # type: (Members, Partitions) -> Iterator[Optional[Dict[str, Partitions]]]
+    def assign_in_steps(self, members: Members, partitions: Partitions) -> Iterator[dict[str, Partitions] | None]:
         member_ids = _member_ids_by_name(members)
         topics = {}
         for name, member_id in member_ids.items():
@@ -43,10 +38,9 @@ class AllocatorAssignor(JavaProtocol):
         yield {member_ids[name]: by_topic(owned) for name, owned in allocated.items()}
 
 
-def _member_ids_by_name(members):
-    # type: (Members) -> Dict[str, str]
+def _member_ids_by_name(members: Members) -> dict[str, str]:
     """A consumer that rejoined can be listed twice until its old session expires. A duplicate gets another suffix."""
-    member_ids = {}  # type: Dict[str, str]
+    member_ids: dict[str, str] = {}
     for member_id in sorted(members):
         name = members[member_id].user_data.decode("utf-8")
         if name in member_ids:

@@ -4,6 +4,9 @@ The coordinator may accept a subscription a second or more before it assigns an 
 the same then as when other members have all of that topic, so the member describes its group.
 """
 
+from collections.abc import Collection
+from typing import Any
+
 from tornado import gen
 
 from kiel import escaping
@@ -12,34 +15,28 @@ from kiel.exc import KielError, UnsupportedVersionError
 from kiel.groups import verdict
 from kiel.log_once import LogOnce
 from kiel.protocol import errors
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Optional, Set, Type, Union  # noqa: F401
-
-    from kiel.coordination.members.heartbeat_member import HeartbeatMember  # noqa: F401
-    from kiel.protocol.schema import Request, Response, Struct  # noqa: F401
+lazy from kiel.coordination.members.heartbeat_member import HeartbeatMember
+lazy from kiel.protocol.schema import Request, Response, Struct
 
 log = escaping.logger(__name__)
 
 
-class AssignedTopics(object):
+class AssignedTopics:
     """:param group: a GroupContext or ShareContext
     :param request_type: the request that describes this type of group
     """
 
-    def __init__(self, group, request_type):
-        # type: (Any, Type[Request]) -> None
+    def __init__(self, group: Any, request_type: type[Request]) -> None:
         self._group = group
         self._request_type = request_type
         # The topics that the member need not wait for, and the member epoch for which that holds
-        self._settled = set()  # type: Set[str]
+        self._settled: set[str] = set()
         self._epoch = -1
         self._is_describing = False
         self._attempt = 0
         self._log_once = LogOnce(log)
 
-    def awaited(self, topics):
-        # type: (Collection[str]) -> Optional[str]
+    def awaited(self, topics: Collection[str]) -> str | None:
         """Return an existing topic whose assignment is still to come, or None. Describes the group if necessary."""
         client = self._group.client
         machine = self._group.member.machine
@@ -57,8 +54,7 @@ class AssignedTopics(object):
         return min(missing)
 
     @gen.coroutine
-    def _refresh(self, missing):
-        # type: (Set[str]) -> Any
+    def _refresh(self, missing: set[str]) -> Any:
         group = self._group
         try:
             if group.member.coordinator_id is not None and not group.client.closing:
@@ -72,8 +68,7 @@ class AssignedTopics(object):
             self._is_describing = False
 
     @gen.coroutine
-    def _describe(self, member):
-        # type: (HeartbeatMember) -> Any
+    def _describe(self, member: HeartbeatMember) -> Any:
         group = self._group
         broker_id = member.coordinator_id
         if member.machine.generation != self._epoch:
@@ -96,20 +91,18 @@ class AssignedTopics(object):
             log.debug("group %s: describing the group failed; retrying: %s", group.name, result)
 
 
-def read_description(response):
-    # type: (Response) -> Union[Struct, KielError]
+def read_description(response: Response) -> Struct | KielError:
     """Return the group in a ConsumerGroupDescribe or ShareGroupDescribe response, or its BrokerError."""
-    group = response.groups[0]  # type: Struct
+    group: Struct = response.groups[0]
     if group.error_code:
         return errors.exception(group.error_code, "group %s" % group.group_id, group.error_message)
     return group
 
 
-def _assigned_to_others(group, member_id):
-    # type: (Struct, str) -> Set[str]
+def _assigned_to_others(group: Struct, member_id: str) -> set[str]:
     """Return the topics of which other members have partitions, and this member gets none with its next heartbeat."""
-    others = set()  # type: Set[str]
-    own = set()  # type: Set[str]
+    others: set[str] = set()
+    own: set[str] = set()
     for member in group.members:
         current = _topics(member.assignment)
         # A share group has no separate target assignment.
@@ -125,6 +118,5 @@ def _assigned_to_others(group, member_id):
     return others - own
 
 
-def _topics(assignment):
-    # type: (Struct) -> Set[str]
+def _topics(assignment: Struct) -> set[str]:
     return {each.topic_name for each in assignment.topic_partitions if each.partitions}

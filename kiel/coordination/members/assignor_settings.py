@@ -1,14 +1,13 @@
 """Chooses the assignors that a ManagedConsumer offers, from its settings."""
 
+from collections.abc import Callable, Sequence
+from typing import Any
+
 from kiel import escaping, settings
 from kiel.coordination.members.checked_assignor import CheckedAssignor
 from kiel.exc import ConfigurationError
 from kiel.groups import CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, List, Optional, Sequence, Type  # noqa: F401
-
-    from kiel.groups import GroupMembershipProtocol  # noqa: F401
+lazy from kiel.groups import GroupMembershipProtocol
 
 log = escaping.logger(__name__)
 
@@ -17,8 +16,9 @@ BUILT_IN = {each.name: each for each in (CooperativeStickyProtocol, RangeProtoco
 DEFAULTS = RangeProtocol, RoundRobinProtocol
 
 
-def choose(membership_protocol, preferred_assignors, group_protocol, server_assignor):
-    # type: (Any, Any, str, Optional[str]) -> List[GroupMembershipProtocol]
+def choose(
+    membership_protocol: Any, preferred_assignors: Any, group_protocol: str, server_assignor: str | None
+) -> list[GroupMembershipProtocol]:
     """Return assignor instances in order of preference, or raise ConfigurationError."""
     assignors = _instantiate_all(membership_protocol)
     _check_group_protocol(group_protocol, server_assignor, assignors)
@@ -45,8 +45,13 @@ def choose(membership_protocol, preferred_assignors, group_protocol, server_assi
     return [each() for each in sorted(set(offered), key=offered.index)]
 
 
-def adapt_allocator(allocator_fn, member_name, membership_protocol, group_protocol, server_assignor):
-    # type: (Any, Callable[[], str], Any, str, Optional[str]) -> GroupMembershipProtocol
+def adapt_allocator(
+    allocator_fn: Any,
+    member_name: Callable[[], str],
+    membership_protocol: Any,
+    group_protocol: str,
+    server_assignor: str | None,
+) -> GroupMembershipProtocol:
     """Return the assignor that runs `allocator_fn`, or raise ConfigurationError if another setting conflicts."""
     # This imports kazoo, which other ManagedConsumers do not need.
     from kiel.coordination.members.allocator_assignor import AllocatorAssignor
@@ -61,15 +66,15 @@ def adapt_allocator(allocator_fn, member_name, membership_protocol, group_protoc
     return AllocatorAssignor(settings.function("allocator_fn", allocator_fn), member_name)
 
 
-def _look_up(names):
-    # type: (Any) -> List[Type[GroupMembershipProtocol]]
+def _look_up(names: Any) -> list[type[GroupMembershipProtocol]]:
     if not isinstance(names, (list, tuple)):
         raise ConfigurationError("preferred_assignors must be a list of names, not %s" % settings.describe(names))
     return [BUILT_IN[settings.one_of("each of preferred_assignors", name, list(BUILT_IN))] for name in names]
 
 
-def _check_group_protocol(group_protocol, server_assignor, assignors):
-    # type: (str, Optional[str], Sequence[GroupMembershipProtocol]) -> None
+def _check_group_protocol(
+    group_protocol: str, server_assignor: str | None, assignors: Sequence[GroupMembershipProtocol]
+) -> None:
     if group_protocol == "classic" and server_assignor is not None:
         raise ConfigurationError(
             'server_assignor requires group_protocol="consumer" or "auto"; "classic" uses membership_protocol'
@@ -81,8 +86,7 @@ def _check_group_protocol(group_protocol, server_assignor, assignors):
         )
 
 
-def _instantiate_all(given):
-    # type: (Any) -> List[GroupMembershipProtocol]
+def _instantiate_all(given: Any) -> list[GroupMembershipProtocol]:
     listed = given if isinstance(given, (list, tuple)) else [given]
     protocols = [_instantiate(each) for each in listed]
     if not protocols or len({protocol.name for protocol in protocols}) != len(protocols):
@@ -93,8 +97,7 @@ def _instantiate_all(given):
     return protocols
 
 
-def _instantiate(given):
-    # type: (Any) -> Any
+def _instantiate(given: Any) -> Any:
     what = "membership_protocol (%s)" % (given.__name__ if isinstance(given, type) else settings.describe(given))
     try:
         protocol = given() if isinstance(given, type) else given

@@ -2,8 +2,11 @@
 
 import collections
 import random
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from tornado import gen, util
+lazy from tornado.concurrent import Future
 
 from kiel import backoff, clock, escaping, futures
 from kiel.cluster import coordinator
@@ -14,20 +17,14 @@ from kiel.exc import BrokerConnectionError, KielError
 from kiel.groups import actions, events
 from kiel.groups.base_state_machine import LEAVING_SECONDS, Settings
 from kiel.protocol.coordinator import GROUP
+lazy from kiel.connection.connection import Connection
+lazy from kiel.coordination.members.context_interface import ManagedClient, ManagedContext, MemberContext
+lazy from kiel.coordination.subscription import Subscription
+lazy from kiel.groups.base_state_machine import BaseStateMachine, Event, RequestAction
+lazy from kiel.protocol.schema import Request
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Deque, Dict, FrozenSet, List, Optional, Set, TypeVar  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.connection.connection import Connection  # noqa: F401
-    from kiel.coordination.members.context_interface import ManagedClient, ManagedContext, MemberContext  # noqa: F401
-    from kiel.coordination.subscription import Subscription  # noqa: F401
-    from kiel.groups.base_state_machine import BaseStateMachine, Event, RequestAction  # noqa: F401
-    from kiel.protocol.schema import Request  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
-
-    R = TypeVar("R", bound=RequestAction)
+R = TypeVar("R", bound="RequestAction")
 
 log = escaping.logger(__name__)
 
@@ -44,14 +41,12 @@ LEAST_ITERATIONS = 3
 MAX_TIMEOUT_MS = 2**31 - 1
 
 
-def subscribed_topics(subscription):
-    # type: (Subscription) -> Optional[List[str]]
+def subscribed_topics(subscription: Subscription) -> list[str] | None:
     """Return the topics as a state machine takes them."""
     return None if subscription.is_empty else subscription.topics
 
 
-def machine_settings(group, cooperative):
-    # type: (ManagedContext, bool) -> Settings
+def machine_settings(group: ManagedContext, cooperative: bool) -> Settings:
     """Return the state machine's Settings for a ManagedConsumer's GroupContext."""
     client = group.client
     pause = client.rebalance_backoff_ms
@@ -71,8 +66,7 @@ def machine_settings(group, cooperative):
     )
 
 
-def rebalance_timeout_ms(client):
-    # type: (ManagedClient) -> int
+def rebalance_timeout_ms(client: ManagedClient) -> int:
     """Allow one session beyond max_poll_interval_ms, because a member may learn of a rebalance that late."""
     return int(min(MAX_TIMEOUT_MS, client.max_poll_interval_ms + client.session_timeout_ms))
 
@@ -86,8 +80,7 @@ class BrokerMember(Member):
 
     group_protocol = ""
 
-    def __init__(self, group, machine):
-        # type: (MemberContext, BaseStateMachine) -> None
+    def __init__(self, group: MemberContext, machine: BaseStateMachine) -> None:
         self._group = group
         self._client = group.client
         self._tasks = group.tasks
@@ -101,91 +94,78 @@ class BrokerMember(Member):
         )
         self._told_topics = machine.settings.topics
         self._changed = futures.Bell()
-        self._inbox = collections.deque()  # type: Deque[Event]
+        self._inbox: collections.deque[Event] = collections.deque()
         self._is_handling = False
-        self._catching_up = None  # type: Optional[Future[None]]
+        self._catching_up: Future[None] | None = None
         self._alarm = clock.Alarm(lambda: self._client.loop, self._tick)
         # When the timer fires, and from when on that would be too late
         self._tick_at = float("inf")
         self._late_at = self._tick_at
-        self._postponed = []  # type: List[Event]
-        self._in_flight = {}  # type: Dict[int, Any]  # {attempt: broker id}
-        self._asked = {}  # type: Dict[int, RequestAction]  # {id(request): action}
+        self._postponed: list[Event] = []
+        self._in_flight: dict[int, Any] = {}  # {attempt: broker id}
+        self._asked: dict[int, RequestAction] = {}  # {id(request): action}
         # The last request to leave that the state machine does not wait for, as after unsubscribe()
-        self._background_leave = None  # type: Optional[Future[None]]
-        self._performers = {
+        self._background_leave: Future[None] | None = None
+        self._performers: dict[type, Callable[[Any], object]] = {
             actions.FindCoordinator: lambda action: self._tasks.spawn(self._find_coordinator(action)),
             actions.Revoke: self._revoke,
             actions.Adopt: lambda action: group.ownership.adopt(action.added),
             actions.Tell: lambda action: self._raise(action.error),
             actions.Warn: lambda action: log.warning("%s", action.text),
             actions.Note: lambda action: log.info("%s", action.text),
-        }  # type: Dict[type, Callable[[Any], object]]
+        }
 
     # -- the attributes of Member
 
     @property
-    def coordinator_id(self):  # type: ignore[override]
-        # type: () -> Optional[int]
+    def coordinator_id(self) -> int | None:  # type: ignore[override]
         return self.machine.coordinator
 
     @property
-    def member_id(self):  # type: ignore[override]
-        # type: () -> str
+    def member_id(self) -> str:  # type: ignore[override]
         return self.machine.member_id
 
     @property
-    def commit_generation(self):  # type: ignore[override]
-        # type: () -> CommitGeneration
+    def commit_generation(self) -> CommitGeneration:  # type: ignore[override]
         return CommitGeneration(self.machine.generation, self.machine.is_settled)
 
     @property
-    def withheld(self):  # type: ignore[override]
-        # type: () -> FrozenSet[TP]
+    def withheld(self) -> frozenset[TP]:  # type: ignore[override]
         return self.machine.owned if self.machine.is_in_doubt else self.machine.giving_up
 
     @property
-    def draining(self):  # type: ignore[override]
-        # type: () -> FrozenSet[TP]
+    def draining(self) -> frozenset[TP]:  # type: ignore[override]
         return self.machine.giving_up
 
     @property
-    def in_doubt(self):  # type: ignore[override]
-        # type: () -> FrozenSet[TP]
+    def in_doubt(self) -> frozenset[TP]:  # type: ignore[override]
         return self.machine.owned if self.machine.is_in_doubt else frozenset()
 
     @property
-    def is_assigned(self):  # type: ignore[override]
-        # type: () -> bool
+    def is_assigned(self) -> bool:  # type: ignore[override]
         return self.machine.is_settled
 
     @property
-    def is_current(self):  # type: ignore[override]
-        # type: () -> bool
+    def is_current(self) -> bool:  # type: ignore[override]
         return self.machine.is_assigned_for(self._group.subscription.topics)
 
     @property
-    def is_rebalancing(self):  # type: ignore[override]
-        # type: () -> bool
+    def is_rebalancing(self) -> bool:  # type: ignore[override]
         return self.machine.state in self.machine.joining_states and self.machine.has_joined
 
     @property
-    def awaits_application(self):  # type: ignore[override]
-        # type: () -> bool
+    def awaits_application(self) -> bool:  # type: ignore[override]
         return self.machine.state == self.machine.draining_state
 
     @property
-    def group_topics(self):  # type: ignore[override]
-        # type: () -> List[str]
+    def group_topics(self) -> list[str]:  # type: ignore[override]
         """The topics that this member assigns for the whole group."""
         return []
 
-    def _answered_at(self):
-        # type: () -> Optional[float]
+    def _answered_at(self) -> float | None:
         return self.machine.heartbeat_answered_at
 
-    def health(self):
-        # type: () -> Dict[str, Any]
+    def health(self) -> dict[str, Any]:
         machine = self.machine
         answered_at = self._answered_at()
         return {
@@ -199,13 +179,11 @@ class BrokerMember(Member):
 
     # -- events
 
-    def start(self):
-        # type: () -> None
+    def start(self) -> None:
         """Begin to join the group."""
         self.post(events.Start())
 
-    def _tell_subscription(self, has_other_partitions=False):
-        # type: (bool) -> None
+    def _tell_subscription(self, has_other_partitions: bool = False) -> None:
         """Tell the state machine if the topics have changed. A new pattern waits for all its matches."""
         subscription = self._group.subscription
         subscription.update(self._client.cluster)
@@ -214,20 +192,17 @@ class BrokerMember(Member):
             self._told_topics = topics
             self.want(events.SubscriptionChanged(topics))
 
-    def assignment_for(self, topics):
-        # type: (Set[str]) -> Optional[FrozenSet[TP]]
+    def assignment_for(self, topics: set[str]) -> frozenset[TP] | None:
         subscribed, assigned = self.machine.latest_assignment()
         if not subscribed or not topics <= subscribed:
             return None
         return frozenset(tp for tp in assigned if tp[0] in topics)
 
-    def has_departed(self):
-        # type: () -> bool
+    def has_departed(self) -> bool:
         return not (self.machine.is_subscribed or self.machine.owned or self.is_assigned or self._in_flight)
 
     @gen.coroutine
-    def leave(self):
-        # type: () -> Any
+    def leave(self) -> Any:
         """Revoke all partitions gracefully, and leave the group."""
         self.want(events.Leave())
         while self.machine.state != "left" and not self._client.cluster.stopped:
@@ -238,8 +213,7 @@ class BrokerMember(Member):
             except util.TimeoutError:
                 log.info("group %s: the coordinator did not confirm that this member left", self._group.name)
 
-    def leave_before_exit(self, deadline):
-        # type: (float) -> None
+    def leave_before_exit(self, deadline: float) -> None:
         """Leave the group on an open connection, without the event loop. Block until `deadline` at most."""
         machine = self.machine
         if machine.coordinator is None or not machine.member_id or machine.settings.static:
@@ -254,44 +228,36 @@ class BrokerMember(Member):
                 connection.send_last(self._build_leave(actions.SendLeave(0, machine.member_id)), deadline)
                 return
 
-    def _build_leave(self, action):
-        # type: (actions.SendLeave) -> Request
+    def _build_leave(self, action: actions.SendLeave) -> Request:
         raise NotImplementedError
 
-    def stop(self):
-        # type: () -> None
+    def stop(self) -> None:
         """Stop the timer and wake ``leave()``."""
         self._alarm.stop()
         self._changed.ring()
 
-    def commit_failed(self, commit_generation, error):
-        # type: (CommitGeneration, Exception) -> None
+    def commit_failed(self, commit_generation: CommitGeneration, error: Exception) -> None:
         self.post(events.CommitFailed(commit_generation.number, error, commit_generation.is_settled))
 
-    def poll_started(self):
-        # type: () -> None
+    def poll_started(self) -> None:
         if not self._note_poll(True):
             self.want(events.ApplicationBack())
 
-    def poll_ended(self):
-        # type: () -> None
+    def poll_ended(self) -> None:
         if not self._note_poll(False):
             self.want(events.ApplicationTook())
 
-    def application_idle(self):
-        # type: () -> None
+    def application_idle(self) -> None:
         if self.news_to_come() is None:
             self.post(events.ApplicationIdle())
 
-    def _note_poll(self, is_waiting):
-        # type: (bool) -> bool
+    def _note_poll(self, is_waiting: bool) -> bool:
         """In a stable group a poll only moves a deadline, which the next Tick examines. Returns whether that is so."""
         if self._inbox or self.news_to_come() is not None:
             return False
         return bool(self.machine.note_poll(clock.now(), is_waiting, self._tick_at))
 
-    def post(self, event):
-        # type: (Event) -> None
+    def post(self, event: Event) -> None:
         """Pass an event to the state machine, and perform the resulting actions."""
         self._inbox.append(event)
         if self._is_handling or self._client.cluster.stopped:
@@ -307,16 +273,14 @@ class BrokerMember(Member):
         self._changed.ring()
         self._group.member_changed()
 
-    def want(self, event):
-        # type: (Event) -> None
+    def want(self, event: Event) -> None:
         """Post a local event. After a blocked event loop, unread responses go first."""
         if self.news_to_come() is not None:
             self._postponed.append(event)
         else:
             self.post(event)
 
-    def news_to_come(self):
-        # type: () -> Optional[Future[None]]
+    def news_to_come(self) -> Future[None] | None:
         if self._catching_up is None and clock.now() >= self._late_at:
             self._catching_up = self._catch_up()
             self._tasks.spawn(self._catching_up)
@@ -324,8 +288,7 @@ class BrokerMember(Member):
 
     # -- the timer
 
-    def _set_timer(self):
-        # type: () -> None
+    def _set_timer(self) -> None:
         deadline = self.machine.deadline
         session_ends = self.machine.session_ends
         self._tick_at = float("inf") if deadline is None else deadline
@@ -335,14 +298,12 @@ class BrokerMember(Member):
         else:
             self._alarm.stop()
 
-    def _tick(self):
-        # type: () -> None
+    def _tick(self) -> None:
         if self.news_to_come() is None:
             self.post(events.Tick())
 
     @gen.coroutine
-    def _catch_up(self):
-        # type: () -> Any
+    def _catch_up(self) -> Any:
         latest = clock.now() + BLOCKED_SECONDS
         for iteration in range(MOST_ITERATIONS):
             yield gen.moment
@@ -359,16 +320,14 @@ class BrokerMember(Member):
     # -- requests
 
     @gen.coroutine
-    def _find_coordinator(self, action):
-        # type: (actions.FindCoordinator) -> Any
+    def _find_coordinator(self, action: actions.FindCoordinator) -> Any:
         found = yield self.look_up(self._client, GROUP, self._group.name, LANE, self._response_timeout_ms)
         if isinstance(found, KielError):
             self.post(events.Failed(action.attempt, found))
         else:
             self.post(events.CoordinatorFound(action.attempt, found))
 
-    def _ask(self, action, build, timeout_ms):
-        # type: (R, Callable[[R], Request], float) -> None
+    def _ask(self, action: R, build: Callable[[R], Request], timeout_ms: float) -> None:
         """Send ``build(action)`` to the coordinator. The response arrives at the client's handler."""
         self._in_flight[action.attempt] = self.machine.coordinator
         sending = self._request(action, build, timeout_ms)
@@ -377,8 +336,7 @@ class BrokerMember(Member):
             self._background_leave = sending
 
     @gen.coroutine
-    def _request(self, action, build, timeout_ms):
-        # type: (R, Callable[[R], Request], float) -> Any
+    def _request(self, action: R, build: Callable[[R], Request], timeout_ms: float) -> Any:
         broker_id = self._in_flight[action.attempt]
         try:
             request = build(action)
@@ -402,13 +360,11 @@ class BrokerMember(Member):
         if isinstance(result, KielError):
             self.post(events.Failed(action.attempt, result))
 
-    def check_support(self, connection):
-        # type: (Connection) -> None
+    def check_support(self, connection: Connection) -> None:
         """Raise UnsupportedVersionError if the broker lacks a feature that this group protocol needs."""
 
     @gen.coroutine
-    def _connection(self, broker_id):
-        # type: (int) -> Any
+    def _connection(self, broker_id: int) -> Any:
         """Wait only briefly for a connection: the coordinator may have moved, and the session runs out there."""
         wait_ms = min(self._response_timeout_ms, max(1000 * coordinator.PATIENCE, self._session_timeout_ms / 10.0))
         try:
@@ -418,8 +374,7 @@ class BrokerMember(Member):
         return connection
 
     @gen.coroutine
-    def _send(self, broker_id, request, timeout_ms, lane):
-        # type: (int, Request, float, str) -> Any
+    def _send(self, broker_id: int, request: Request, timeout_ms: float, lane: str) -> Any:
         try:
             results = yield self._client.send({broker_id: request}, timeout_ms, lane)
         except KielError as error:
@@ -428,13 +383,11 @@ class BrokerMember(Member):
 
     # -- the application
 
-    def _revoke(self, action):
-        # type: (actions.Revoke) -> None
+    def _revoke(self, action: actions.Revoke) -> None:
         if action.lost:
             self._group.ownership.lose(action.partitions)
         else:
             self._group.ownership.give_up(action.partitions, lambda: self.post(events.Revoked(action.attempt)))
 
-    def _raise(self, error):
-        # type: (Exception) -> None
+    def _raise(self, error: Exception) -> None:
         self._group.report_error(error)

@@ -1,18 +1,16 @@
 """A member of a consumer group that uses the consumer protocol (KIP-848)."""
 
+from collections.abc import Callable
+
 from kiel.coordination.members.broker_member import machine_settings, rebalance_timeout_ms
 from kiel.coordination.members.heartbeat_member import HeartbeatMember
 from kiel.exc import BrokerError, UnsupportedVersionError
 from kiel.protocol import errors
 from kiel.protocol.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, HeartbeatTopicPartitions
 from kiel.protocol.metadata import MetadataRequest
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Optional  # noqa: F401
-
-    from kiel.connection.connection import Connection  # noqa: F401
-    from kiel.coordination.members.context_interface import ManagedClient, ManagedContext  # noqa: F401
-    from kiel.groups.actions import SendGroupHeartbeat  # noqa: F401
+lazy from kiel.connection.connection import Connection
+lazy from kiel.coordination.members.context_interface import ManagedClient, ManagedContext
+lazy from kiel.groups.actions import SendGroupHeartbeat
 
 FEATURE = "group.version"
 
@@ -33,8 +31,7 @@ _ADVICE = {
 }
 
 
-def require_consumer_protocol(connection, group_name):
-    # type: (Connection, str) -> None
+def require_consumer_protocol(connection: Connection, group_name: str) -> None:
     """Raise UnsupportedVersionError unless the connection's broker supports the consumer protocol."""
     lacks = [name for key, lowest, name in _REQUIRED_APIS if connection.versions.get(key, (0, -1))[1] < lowest]
     if connection.features.get(FEATURE, 0) < 1:
@@ -52,22 +49,19 @@ class ConsumerProtocolMember(HeartbeatMember):
     group_protocol = "consumer"
     has_epochs = True
 
-    def __init__(self, group, fall_back):
-        # type: (ManagedContext, Optional[Callable[[Exception], None]]) -> None
-        super(ConsumerProtocolMember, self).__init__(group, machine_settings(group, cooperative=True))
-        self._client = group.client  # type: ManagedClient
+    def __init__(self, group: ManagedContext, fall_back: Callable[[Exception], None] | None) -> None:
+        super().__init__(group, machine_settings(group, cooperative=True))
+        self._client: ManagedClient = group.client
         self.machine.allows_revocation = group.revocation_gate.allows
         self.instance_id = group.client.group_instance_id
         self._fall_back = fall_back
 
-    def check_support(self, connection):
-        # type: (Connection) -> None
+    def check_support(self, connection: Connection) -> None:
         # A restarting broker may not report its features yet. That must not end an existing membership.
         if not self.machine.has_joined:
             require_consumer_protocol(connection, self._group.name)
 
-    def _build_heartbeat(self, action):
-        # type: (SendGroupHeartbeat) -> ConsumerGroupHeartbeatRequest
+    def _build_heartbeat(self, action: SendGroupHeartbeat) -> ConsumerGroupHeartbeatRequest:
         client = self._client
         fields = dict(member_id=action.member_id, member_epoch=action.epoch, instance_id=self.instance_id)
         if action.topics is not None:
@@ -83,8 +77,7 @@ class ConsumerProtocolMember(HeartbeatMember):
             )
         return ConsumerGroupHeartbeatRequest(group_id=self._group.name, **fields)
 
-    def _raise(self, error):
-        # type: (Exception) -> None
+    def _raise(self, error: Exception) -> None:
         is_refusal = isinstance(error, UnsupportedVersionError) or getattr(error, "name", None) in _PROTOCOL_REFUSALS
         if is_refusal and self._fall_back is not None and not self._client.closing:
             return self._fall_back(error)

@@ -1,6 +1,7 @@
 """What a BrokerMember uses of its GroupContext or ShareContext. Only type checkers read this module."""
 
-from typing import Callable, FrozenSet, Optional, Protocol
+from collections.abc import Callable
+from typing import Protocol
 
 from kiel.background_tasks import BackgroundTasks
 from kiel.consuming.consumer_interface import AnyConsumer, GroupMember
@@ -9,9 +10,9 @@ from kiel.coordination.subscription import Subscription
 from kiel.type_aliases import TP
 
 class PartitionOwner(Protocol):
-    def adopt(self, __tps: FrozenSet[TP]) -> object: ...
-    def give_up(self, __tps: FrozenSet[TP], __then: Callable[[], None]) -> object: ...
-    def lose(self, __tps: FrozenSet[TP]) -> object: ...
+    def adopt(self, __tps: frozenset[TP]) -> object: ...
+    def give_up(self, __tps: frozenset[TP], __then: Callable[[], None]) -> object: ...
+    def lose(self, __tps: frozenset[TP]) -> object: ...
 
 class MemberContext(Protocol):
     @property
@@ -30,8 +31,8 @@ class MemberContext(Protocol):
 class ManagedClient(GroupMember, Protocol):
     """The group settings of a ManagedConsumer."""
 
-    group_instance_id: Optional[str]
-    server_assignor: Optional[str]
+    group_instance_id: str | None
+    server_assignor: str | None
     session_timeout_ms: float
     heartbeat_interval_ms: float
     max_poll_interval_ms: float

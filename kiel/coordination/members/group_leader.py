@@ -4,6 +4,8 @@ Assigning thousands of partitions takes long, so those functions yield None afte
 """
 
 import collections
+from collections.abc import Collection, Iterable, Iterator
+from typing import Any
 
 from tornado import gen
 
@@ -11,18 +13,14 @@ from kiel import futures
 from kiel.cluster.deletion_tracker import DeletionTracker
 from kiel.exc import AllocationError
 from kiel.protocol.chunked_decoder import finish
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.members.checked_assignor import CheckedAssignor
+lazy from kiel.protocol.describe_groups import DescribedGroup, DescribedGroupMember
+lazy from kiel.protocol.join_group import JoinGroupResponseMember
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Iterable, Iterator, List, Optional, Set  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.members.checked_assignor import CheckedAssignor  # noqa: F401
-    from kiel.protocol.describe_groups import DescribedGroup, DescribedGroupMember  # noqa: F401
-    from kiel.protocol.join_group import JoinGroupResponseMember  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
-
-    Members = Dict[str, Any]  # {member id: Subscription}
-    Partitions = Dict[str, List[int]]
+type Members = dict[str, Any]  # {member id: Subscription}
+type Partitions = dict[str, list[int]]
 
 # Unlike Kafka, librdkafka's mock cluster rejects a follower's SyncGroup that arrives after the leader's. The leader
 # therefore waits briefly. A follower that is still too late rejoins.
@@ -32,29 +30,26 @@ FOLLOWERS_FIRST_SECONDS = 0.01
 MOST_NAMED = 20
 
 
-class GroupLeader(object):
+class GroupLeader:
     """:param group: the member's GroupContext
     :param protocols: {name: CheckedAssignor}
     """
 
-    def __init__(self, group, protocols):
-        # type: (GroupContext, Dict[str, CheckedAssignor]) -> None
+    def __init__(self, group: GroupContext, protocols: dict[str, CheckedAssignor]) -> None:
         self._client = group.client
         self._subscription = group.subscription
         self._tasks = group.tasks
         self._protocols = protocols
-        self._partitions = {}  # type: Dict[str, List[int]]  # {topic: partitions} that the assignment is based on
+        self._partitions: dict[str, list[int]] = {}  # {topic: partitions} that the assignment is based on
         self._deletions = DeletionTracker()  # of these topics
 
     @property
-    def topics(self):
-        # type: () -> List[str]
+    def topics(self) -> list[str]:
         """The topics that any member subscribes to."""
         return list(self._partitions)
 
     @gen.coroutine
-    def assign(self, protocol_name, members):
-        # type: (str, Collection[JoinGroupResponseMember]) -> Any
+    def assign(self, protocol_name: str, members: Collection[JoinGroupResponseMember]) -> Any:
         """Return {member id: encoded assignment} for the members in a JoinGroup response, or raise AllocationError."""
         protocol = self._protocols[protocol_name]
         read = yield futures.in_slices(read_members(protocol, members))
@@ -69,14 +64,12 @@ class GroupLeader(object):
             yield self._tasks.sleep_unless_closed(FOLLOWERS_FIRST_SECONDS)
         return assignments
 
-    def follow(self, protocol_name, members):
-        # type: (str, Iterable[JoinGroupResponseMember]) -> None
+    def follow(self, protocol_name: str, members: Iterable[JoinGroupResponseMember]) -> None:
         """Track the members' topics while keeping the previous leader's assignment (KIP-814)."""
         self._snapshot(topics_of(finish(read_members(self._protocols[protocol_name], members))))
 
     @gen.coroutine
-    def takeover_topics(self, group, instance_id):
-        # type: (DescribedGroup, str) -> Any
+    def takeover_topics(self, group: DescribedGroup, instance_id: str) -> Any:
         """Return None, unless the instance's assignment was made for other topics or partitions.
 
         In that case, return topics that differ from this member's. If it joins with them and then crashes, its
@@ -97,8 +90,7 @@ class GroupLeader(object):
         return [] if is_outdated else None
 
     @gen.coroutine
-    def needs_rebalance(self, group):
-        # type: (DescribedGroup) -> Any
+    def needs_rebalance(self, group: DescribedGroup) -> Any:
         """Whether the group is stable, and would leave a partition that this leader knows unassigned."""
         protocol = self._protocols.get(group.protocol_data)
         if protocol is None or group.group_state != "Stable":
@@ -111,15 +103,13 @@ class GroupLeader(object):
             return unassigned.isdisjoint(owned)
         return bool(unassigned)
 
-    def _untrack(self, topics):
-        # type: (Iterable[str]) -> None
+    def _untrack(self, topics: Iterable[str]) -> None:
         """Drop the metadata of other members' topics. The Subscription releases this member's own."""
         for topic in set(topics).difference(self._subscription.topics, self._subscription.removed):
             self._client.cluster.forget(topic)
 
     @gen.coroutine
-    def _load_metadata(self, topics):
-        # type: (Collection[str]) -> Any
+    def _load_metadata(self, topics: Collection[str]) -> Any:
         cluster = self._client.cluster
         for topic in topics:
             cluster.track(topic, is_named=False)
@@ -129,8 +119,7 @@ class GroupLeader(object):
             # The first refresh was already in flight and did not include these topics.
             yield cluster.refresh()
 
-    def _snapshot(self, topics):
-        # type: (Collection[str]) -> Dict[str, List[int]]
+    def _snapshot(self, topics: Collection[str]) -> dict[str, list[int]]:
         """Track `topics`, and store and return {topic: partitions} for detecting changes."""
         cluster = self._client.cluster
         self._untrack(set(self._partitions) - set(topics))
@@ -139,8 +128,7 @@ class GroupLeader(object):
         self._partitions = {topic: sorted(cluster.topics.get(topic, ())) for topic in topics}
         return self._partitions
 
-    def notice_metadata(self):
-        # type: () -> bool
+    def notice_metadata(self) -> bool:
         """Whether the group's partitions have changed since the assignment. Each change is reported once.
 
         A topic counts as deleted only after it has been missing for a while, because a broker's metadata may be stale.
@@ -155,8 +143,7 @@ class GroupLeader(object):
         return after != before
 
 
-def read_members(protocol, members):
-    # type: (CheckedAssignor, Iterable[JoinGroupResponseMember]) -> Iterator[Optional[Members]]
+def read_members(protocol: CheckedAssignor, members: Iterable[JoinGroupResponseMember]) -> Iterator[Members | None]:
     """Decode the members' metadata into {member id: Subscription}, in the coordinator's order."""
     read, last = collections.OrderedDict(), None
     for each in members:
@@ -168,10 +155,11 @@ def read_members(protocol, members):
     yield read
 
 
-def read_assignments(protocol, members):
-    # type: (CheckedAssignor, Iterable[DescribedGroupMember]) -> Iterator[Optional[Dict[str, Set[int]]]]
+def read_assignments(
+    protocol: CheckedAssignor, members: Iterable[DescribedGroupMember]
+) -> Iterator[dict[str, set[int]] | None]:
     """Collect {topic that any member subscribes to: its assigned partitions}."""
-    assigned = collections.defaultdict(set)  # type: Dict[str, Set[int]]
+    assigned: dict[str, set[int]] = collections.defaultdict(set)
     for each in members:
         given = protocol.read_assignment(each.member_assignment)
         for topic in protocol.read_metadata(each.member_metadata, each.group_instance_id).topics:
@@ -180,18 +168,16 @@ def read_assignments(protocol, members):
     yield assigned
 
 
-def read_owned(protocol, members):
-    # type: (CheckedAssignor, Iterable[DescribedGroupMember]) -> Iterator[Optional[Set[TP]]]
+def read_owned(protocol: CheckedAssignor, members: Iterable[DescribedGroupMember]) -> Iterator[set[TP] | None]:
     """Collect the partitions that the members owned when they joined."""
-    owned = set()  # type: Set[TP]
+    owned: set[TP] = set()
     for each in members:
         owned.update(protocol.read_metadata(each.member_metadata, each.group_instance_id).owned)
         yield None
     yield owned
 
 
-def topics_of(members):
-    # type: (Members) -> List[str]
+def topics_of(members: Members) -> list[str]:
     """Return the sorted topics that any member subscribes to."""
     topics, last = set(), None
     for subscription in members.values():
@@ -201,8 +187,7 @@ def topics_of(members):
     return sorted(topics)
 
 
-def share(protocol, members, partitions):
-    # type: (CheckedAssignor, Members, Partitions) -> Iterator[Optional[Dict[str, bytes]]]
+def share(protocol: CheckedAssignor, members: Members, partitions: Partitions) -> Iterator[dict[str, bytes] | None]:
     """Run the assignor. The result is {member id: encoded assignment}.
 
     Raises AllocationError if the assignor fails, omits a partition, assigns one twice, or assigns one to a member that
@@ -215,14 +200,15 @@ def share(protocol, members, partitions):
     written = {}
     for member in members:
         # A pykafka member fails on an assignment that names no topic.
-        empty = {topic: [] for topic in members[member].topics[:1]}  # type: Partitions
+        empty: Partitions = {topic: [] for topic in members[member].topics[:1]}
         written[member] = protocol.write_assignment(given.get(member) or empty)
         yield None
     yield written
 
 
-def check(protocol, members, partitions, given):
-    # type: (CheckedAssignor, Members, Partitions, Dict[str, Partitions]) -> Iterator[None]
+def check(
+    protocol: CheckedAssignor, members: Members, partitions: Partitions, given: dict[str, Partitions]
+) -> Iterator[None]:
     """Raise AllocationError unless `given`, {member id: {topic: [partitions]}}, assigns each partition once."""
     there = {topic: frozenset(partitions.get(topic, ())) for topic in topics_of(members)}
     left, faults = {topic: set(ids) for topic, ids in there.items()}, []

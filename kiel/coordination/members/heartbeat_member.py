@@ -2,6 +2,7 @@
 
 import base64
 import uuid
+from typing import Any
 
 from tornado import gen
 
@@ -11,13 +12,9 @@ from kiel.exc import AuthorizationError
 from kiel.groups import actions, events
 from kiel.groups.consumer.membership import HeartbeatMembership
 from kiel.protocol import errors
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any  # noqa: F401
-
-    from kiel.coordination.members.context_interface import MemberContext  # noqa: F401
-    from kiel.groups.base_state_machine import Settings  # noqa: F401
-    from kiel.protocol.schema import Request, Response  # noqa: F401
+lazy from kiel.coordination.members.context_interface import MemberContext
+lazy from kiel.groups.base_state_machine import Settings
+lazy from kiel.protocol.schema import Request, Response
 
 log = escaping.logger(__name__)
 
@@ -35,45 +32,37 @@ _TOPIC_DENIED = errors.named("TOPIC_AUTHORIZATION_FAILED").code
 class HeartbeatMember(BrokerMember):
     """A member whose coordinator assigns the partitions. A subclass builds the request for its type of group."""
 
-    def __init__(self, group, settings):
-        # type: (MemberContext, Settings) -> None
+    def __init__(self, group: MemberContext, settings: Settings) -> None:
         member_id = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode("ascii").rstrip("=")
-        self.machine = HeartbeatMembership(settings, member_id)  # type: HeartbeatMembership
-        super(HeartbeatMember, self).__init__(group, self.machine)
+        self.machine: HeartbeatMembership = HeartbeatMembership(settings, member_id)
+        super().__init__(group, self.machine)
         self._performers.update({actions.SendGroupHeartbeat: self._heartbeat, actions.SendLeave: self._leave})
         self._is_resolving = False
 
-    def _build_heartbeat(self, action):
-        # type: (actions.SendGroupHeartbeat) -> Request
+    def _build_heartbeat(self, action: actions.SendGroupHeartbeat) -> Request:
         """Return the request for `action`."""
         raise NotImplementedError
 
-    def start(self):
-        # type: () -> None
+    def start(self) -> None:
         self.post(events.TopicsNamed(dict(self._client.cluster.topic_names)))
-        super(HeartbeatMember, self).start()
+        super().start()
 
-    def metadata_changed(self):
-        # type: () -> None
+    def metadata_changed(self) -> None:
         """Update the subscription and the topic names."""
         self._tell_subscription()
         self.want(events.TopicsNamed(dict(self._client.cluster.topic_names)))
 
-    def _heartbeat(self, action):
-        # type: (actions.SendGroupHeartbeat) -> None
+    def _heartbeat(self, action: actions.SendGroupHeartbeat) -> None:
         self._ask(action, self._build_heartbeat, self._response_timeout_ms)
 
-    def _leave(self, action):
-        # type: (actions.SendLeave) -> None
+    def _leave(self, action: actions.SendLeave) -> None:
         self._ask(action, self._build_leave, self._response_timeout_ms)
 
-    def _build_leave(self, action):
-        # type: (actions.SendLeave) -> Request
+    def _build_leave(self, action: actions.SendLeave) -> Request:
         epoch = STATIC_LEAVE_EPOCH if self.machine.keeps_place else LEAVE_EPOCH
         return self._build_heartbeat(actions.SendGroupHeartbeat(action.attempt, action.member_id, epoch, None, None))
 
-    def read(self, response):
-        # type: (Response) -> None
+    def read(self, response: Response) -> None:
         """Pass a heartbeat response to the state machine."""
         action = self._asked.get(id(response.request))
         if action is None:
@@ -97,8 +86,7 @@ class HeartbeatMember(BrokerMember):
             if self.machine.unresolved and not self._is_resolving:
                 self._tasks.spawn(self._resolve_topics())
 
-    def _describe_denied_topics(self):
-        # type: () -> str
+    def _describe_denied_topics(self) -> str:
         """The coordinator does not say which topic it denied. Name those that metadata reports, or all candidates."""
         topics = self._group.subscription.topics
         topic_errors = self._client.cluster.topic_errors
@@ -106,8 +94,7 @@ class HeartbeatMember(BrokerMember):
         return "topic " + " or ".join(denied[:MAX_NAMED_TOPICS] + ["another"] * (len(denied) > MAX_NAMED_TOPICS))
 
     @gen.coroutine
-    def _resolve_topics(self):
-        # type: () -> Any
+    def _resolve_topics(self) -> Any:
         """Refresh metadata until every assigned topic id has a name."""
         self._is_resolving = True
         attempt = 0

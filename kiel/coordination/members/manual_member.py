@@ -1,6 +1,9 @@
 """The member of a ManagedConsumer with `partitions`, which commits to its group without joining it."""
 
+from typing import Any
+
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel import escaping, futures
 from kiel.coordination.members.unfenced_member import UnfencedMember
@@ -9,15 +12,9 @@ from kiel.coordination.partition_lists import describe
 from kiel.coordination.subscription import MISSING_SECONDS
 from kiel.exc import BrokerError, UnknownTopicError
 from kiel.groups import verdict
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Optional, Set  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.commits import Committed  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.commits import Committed
+lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
@@ -35,29 +32,25 @@ class ManualMember(UnfencedMember):
     commits_delay_handover = False
     commit_tag = commit_tags.MANUAL
 
-    def __init__(self, group, partitions):
-        # type: (GroupContext, Dict[str, List[int]]) -> None
-        super(ManualMember, self).__init__(group)
+    def __init__(self, group: GroupContext, partitions: dict[str, list[int]]) -> None:
+        super().__init__(group)
         self._listed = frozenset((topic, each) for topic in partitions for each in partitions[topic])
         self._awaited = set(self._listed)  # not adopted yet
-        self._reported = set()  # type: Set[TP]
+        self._reported: set[TP] = set()
 
     @property
-    def is_current(self):  # type: ignore[override]
-        # type: () -> bool
+    def is_current(self) -> bool:  # type: ignore[override]
         """A transient topic error, such as LEADER_NOT_AVAILABLE, leaves it unknown whether a partition exists."""
         topic_errors = self._client.cluster.topic_errors
         errors = [topic_errors[topic] for topic, _ in self._awaited if topic in topic_errors]
         return not any(each.retriable and not isinstance(each, UnknownTopicError) for each in errors)
 
-    def start(self):
-        # type: () -> None
+    def start(self) -> None:
         self.find_coordinator()
         self.metadata_changed()
         self._tasks.spawn(self._look_for_missing())
 
-    def metadata_changed(self):
-        # type: () -> None
+    def metadata_changed(self) -> None:
         if not self._awaited or self._client.closing:
             return
         topics = self._client.cluster.topics
@@ -71,28 +64,24 @@ class ManualMember(UnfencedMember):
         if existing:
             self._group.ownership.adopt(existing)
 
-    def _missing(self):
-        # type: () -> Set[TP]
+    def _missing(self) -> set[TP]:
         """Return the awaited partitions of existing topics. The Subscription reports and awaits missing topics."""
         return {tp for tp in self._awaited if tp[0] in self._client.cluster.topics}
 
     @gen.coroutine
-    def _look_for_missing(self):
-        # type: () -> Any
+    def _look_for_missing(self) -> Any:
         while self._awaited and not self._client.closing:
             if self._missing():
                 yield self._client.cluster.heal()
             yield self._tasks.sleep_unless_closing(MISSING_SECONDS)
 
-    def leave(self):
-        # type: () -> Future[None]
+    def leave(self) -> Future[None]:
         """Begin to revoke all partitions, which commits their offsets."""
         self.is_assigned = False
         self._group.ownership.give_up(self._listed, lambda: None)
         return futures.resolved(None)
 
-    def commit_rejected(self, error):
-        # type: (BrokerError) -> BrokerError
+    def commit_rejected(self, error: BrokerError) -> BrokerError:
         """A membership error means that others have joined the group. This consumer cannot resolve that by joining."""
         if error.name == "GROUP_AUTHORIZATION_FAILED" and self._group.is_processing:
             # No JoinGroup reports this, and process() retries every commit.
@@ -106,8 +95,7 @@ class ManualMember(UnfencedMember):
             self._group.report_error(refusal)
         return refusal
 
-    def offset_to_restore(self, tp):
-        # type: (TP) -> Optional[Committed]
+    def offset_to_restore(self, tp: TP) -> Committed | None:
         """Deleting a topic also deletes its offsets. Those would skip the records of a recreated topic."""
         cluster = self._client.cluster
         stored = self._group.offsets.stored(tp)
@@ -119,8 +107,7 @@ class ManualMember(UnfencedMember):
         # Before Kafka 2.8, only a shorter log shows that the topic was recreated.
         return stored if stored.offset <= reader.leader.high_watermark else None
 
-    def health(self):
-        # type: () -> Dict[str, Any]
+    def health(self) -> dict[str, Any]:
         return {
             "state": "manual",
             "group_protocol": None,
@@ -130,10 +117,8 @@ class ManualMember(UnfencedMember):
             "heartbeat_age_ms": None,
         }
 
-    def news_to_come(self):
-        # type: () -> None
+    def news_to_come(self) -> None:
         """No response can revoke a partition."""
 
-    def poll_started(self):
-        # type: () -> None
+    def poll_started(self) -> None:
         """No rebalance waits for the application."""

@@ -1,7 +1,9 @@
 """The membership interface for groups coordinated by a broker or by ZooKeeper."""
+from typing import TYPE_CHECKING
+
 from kiel.cluster import coordinator
 
-if False:  # for type checkers alone: Python 2.7 has no such module
+if TYPE_CHECKING:
     from typing import Any, Dict, FrozenSet, Optional, Sequence, Set, Tuple  # noqa: F401
 
     from kiel.coordination.offsets import CommitGeneration  # noqa: F401

@@ -1,5 +1,7 @@
 """The base of the members that Kafka does not know, and whose commits it therefore cannot fence."""
 
+from typing import Any
+
 from tornado import gen
 
 from kiel import escaping
@@ -9,11 +11,7 @@ from kiel.exc import BrokerError, KielError
 from kiel.groups import verdict
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Optional  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
 
 log = escaping.logger(__name__)
 
@@ -30,30 +28,26 @@ class UnfencedMember(Member):
     fences_commits = False
     commits_delay_handover = True
 
-    def __init__(self, group):
-        # type: (GroupContext) -> None
+    def __init__(self, group: GroupContext) -> None:
         self._group = group
         self._client = group.client
         self._tasks = group.tasks
         self._is_finding = False
 
-    def commit_failed(self, commit_generation, error):
-        # type: (offsets.CommitGeneration, Exception) -> None
+    def commit_failed(self, commit_generation: offsets.CommitGeneration, error: Exception) -> None:
         if verdict.reaction(error) == errors.FIND_COORDINATOR:
             self.find_coordinator()
         elif isinstance(error, BrokerError) and verdict.word(error) != "retry":
             log.error("group %s: the coordinator rejected an offset request: %s", self._group.name, error)
             self._group.report_error(error)
 
-    def set_coordinator(self, broker_id):
-        # type: (Optional[int]) -> bool
+    def set_coordinator(self, broker_id: int | None) -> bool:
         self.coordinator_id = broker_id
         if broker_id is None:
             self.find_coordinator()
         return True
 
-    def find_coordinator(self):
-        # type: () -> None
+    def find_coordinator(self) -> None:
         """Forget the coordinator, and look it up in the background."""
         self.coordinator_id = None
         if not self._is_finding:
@@ -61,8 +55,7 @@ class UnfencedMember(Member):
             self._tasks.spawn(self._find_coordinator())
 
     @gen.coroutine
-    def _find_coordinator(self):
-        # type: () -> Any
+    def _find_coordinator(self) -> Any:
         client = self._client
         attempt = 0
         while self.coordinator_id is None and not client.cluster.stopped:

@@ -1,26 +1,24 @@
 """Commits acknowledged offsets in the background, with `autocommit`."""
 
+from collections.abc import Mapping
+from typing import Any
+
 from tornado import gen
 
 from kiel import clock, futures, loop_affinity
 from kiel.coordination.offsets import log
 from kiel.coordination.offsets.commit_sender import OVERTAKEN
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Mapping  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.commits import Results  # noqa: F401
-    from kiel.coordination.offsets.group_offsets import GroupOffsets  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.commits import Results
+lazy from kiel.coordination.offsets.group_offsets import GroupOffsets
+lazy from kiel.type_aliases import TP
 
 # While only unknown partitions wait for their retry, the loop looks for pending offsets at this interval.
 POLL_SECONDS = 0.1
 
 
-class AutomaticCommits(object):
-    def __init__(self, group, offsets):
-        # type: (GroupContext, GroupOffsets) -> None
+class AutomaticCommits:
+    def __init__(self, group: GroupContext, offsets: GroupOffsets) -> None:
         self._group = group
         self._offsets = offsets
         self._commits = offsets.commits
@@ -28,16 +26,14 @@ class AutomaticCommits(object):
         self._is_hurried = False
         self._early_commit = object()
 
-    def wake(self):
-        # type: () -> None
+    def wake(self) -> None:
         """Commit the pending offsets when they are due."""
         if self._group.autocommits and not self._is_running and self._commits.pause(clock.now()) is not None:
             self._is_running = True
             loop_affinity.call_on(self._group.client.loop, lambda: self._group.tasks.spawn(self._run()))
 
     @gen.coroutine
-    def _run(self):
-        # type: () -> Any
+    def _run(self) -> Any:
         try:
             # Whatever acknowledged the offsets finishes first: it may be about to invalidate them.
             yield gen.moment
@@ -52,8 +48,7 @@ class AutomaticCommits(object):
         finally:
             self._is_running = False
 
-    def commit_now(self, tp):
-        # type: (TP) -> None
+    def commit_now(self, tp: TP) -> None:
         """Commit and retry until `tp` is stored, regardless of the interval. Calls in one iteration share a request."""
         self._commits.set_urgent([tp], True)
         self.wake()
@@ -62,8 +57,7 @@ class AutomaticCommits(object):
             self._group.tasks.spawn(self._commit_early())
 
     @gen.coroutine
-    def _commit_early(self):
-        # type: () -> Any
+    def _commit_early(self) -> Any:
         yield gen.moment
         self._is_hurried = False
         attempt = 0
@@ -78,8 +72,7 @@ class AutomaticCommits(object):
             attempt += 1
 
     @futures.delegating
-    def commit(self, is_last=False):
-        # type: (bool) -> Any
+    def commit(self, is_last: bool = False) -> Any:
         """Make one attempt for the offsets that are due, or with `is_last` for all."""
         sender = self._offsets.sender
         step = self._offsets.step
@@ -105,8 +98,7 @@ class AutomaticCommits(object):
         finally:
             lock.release()
 
-    def _settle(self, sent, tenures, results):
-        # type: (Mapping[TP, int], Mapping[TP, int], Results) -> None
+    def _settle(self, sent: Mapping[TP, int], tenures: Mapping[TP, int], results: Results) -> None:
         for tp, error in sorted(self._commits.settle(clock.now(), sent, tenures, results).items()):
             if getattr(error, "name", None) == "GROUP_AUTHORIZATION_FAILED":
                 # No offset will be committed, whatever the partition.

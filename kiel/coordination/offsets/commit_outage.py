@@ -1,19 +1,17 @@
 """Warns once when offset commits get no response from the coordinator."""
 
+from collections.abc import Mapping
+
 from kiel import clock
 from kiel.cluster.refusal_tracker import ABANDONED_SECONDS, COUNTED_PAUSE_SECONDS
 from kiel.coordination.offsets import log
 from kiel.coordination.offsets.commits import is_passing
 from kiel.exc import BrokerConnectionError, BrokerError, RequestTimeoutError
 from kiel.log_once import WARN_AFTER_SECONDS
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Mapping, Optional  # noqa: F401
-
-    from kiel.connection import Connection  # noqa: F401
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.commits import Commits, Results  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.connection import Connection
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.commits import Commits, Results
+lazy from kiel.type_aliases import TP
 
 UNANSWERED = (
     "group %s: offset commits have had no response from the coordinator, broker %d, for %d s, so a restart or "
@@ -21,25 +19,23 @@ UNANSWERED = (
 )
 
 
-class CommitOutage(object):
+class CommitOutage:
     """Counts the time between the signs of an outage: failed attempts, and the SilenceMonitor's reports.
 
     It has no timer, which would mistake a blocked event loop for a silent coordinator.
     """
 
-    def __init__(self, group, commits):
-        # type: (GroupContext, Commits) -> None
+    def __init__(self, group: GroupContext, commits: Commits) -> None:
         self._group = group
         self._commits = commits
-        self._broker_id = None  # type: Optional[int]  # of the commit in flight
-        self._tenures = {}  # type: Mapping[TP, int]
+        self._broker_id: int | None = None  # of the commit in flight
+        self._tenures: Mapping[TP, int] = {}
         self._seconds = 0.0
         self._counted_at = float("-inf")
         self._has_warned = False
         group.client.cluster.on_silence.append(self._on_silence)
 
-    def attempt_began(self, tenures):
-        # type: (Mapping[TP, int]) -> None
+    def attempt_began(self, tenures: Mapping[TP, int]) -> None:
         self._broker_id = self._group.member.coordinator_id
         self._tenures = tenures
         now = clock.now()
@@ -48,8 +44,7 @@ class CommitOutage(object):
         if not self._seconds:
             self._counted_at = now
 
-    def attempt_ended(self, results):
-        # type: (Results) -> None
+    def attempt_ended(self, results: Results) -> None:
         # Without a response, every partition has the same result.
         result = next(iter(results.values()))
         if result is None or isinstance(result, BrokerError):
@@ -61,13 +56,11 @@ class CommitOutage(object):
             log.info("group %s: offset commits succeed again", self._group.name)
         self._broker_id = None
 
-    def _on_silence(self, silent):
-        # type: (Dict[int, Connection]) -> None
+    def _on_silence(self, silent: dict[int, Connection]) -> None:
         if self._broker_id is not None and self._broker_id in silent:
             self._count(RequestTimeoutError(silent[self._broker_id].address, "read", "the broker does not respond"))
 
-    def _count(self, error):
-        # type: (BrokerConnectionError) -> None
+    def _count(self, error: BrokerConnectionError) -> None:
         if self._broker_id is None:
             # No request was sent. A failing coordinator lookup has its own warning.
             return

@@ -73,8 +73,11 @@ A DEBUG line gives the outcome of each commit that reaches this module, or the r
 """
 
 import logging
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any
 
 from tornado import gen, locks
+lazy from tornado.concurrent import Future
 
 from kiel import clock, futures
 from kiel.coordination.offsets import LANE, log
@@ -83,16 +86,10 @@ from kiel.coordination.offsets.offset_requests import oversized
 from kiel.coordination.offsets.shared_backoff import SharedBackoff
 from kiel.exc import BrokerError, CommitFailedError, DeadlineError, KielError, text_of
 from kiel.stored_errors import reset_traceback
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Collection, Dict, Iterable, List, Mapping, Optional  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.commits import Committed, Results  # noqa: F401
-    from kiel.coordination.offsets.group_offsets import GroupOffsets  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.commits import Committed, Results
+lazy from kiel.coordination.offsets.group_offsets import GroupOffsets
+lazy from kiel.type_aliases import TP
 
 UNCONFIRMED = "cannot commit until ZooKeeper confirms that this member still owns its partitions"
 
@@ -108,11 +105,10 @@ _LEFT_AT_EXIT = (
 )
 
 
-class CommitSender(object):
+class CommitSender:
     """Hold ``lock`` from choosing a commit's offsets until its results are applied."""
 
-    def __init__(self, group, offsets):
-        # type: (GroupContext, GroupOffsets) -> None
+    def __init__(self, group: GroupContext, offsets: GroupOffsets) -> None:
         self._group = group
         self._offsets = offsets
         self._commits = offsets.commits
@@ -120,12 +116,11 @@ class CommitSender(object):
         self.backoff = SharedBackoff(group.tasks)
         self._outage = CommitOutage(group, offsets.commits)
 
-    def log_outcomes(self, offsets, outcomes):
-        # type: (Mapping[TP, int], Mapping[TP, object]) -> None
+    def log_outcomes(self, offsets: Mapping[TP, int], outcomes: Mapping[TP, object]) -> None:
         """Log a line per outcome, given {tp: None if it was stored, an error or a text}."""
         if not log.isEnabledFor(logging.DEBUG):
             return
-        described = {}  # type: Dict[str, List[str]]
+        described: dict[str, list[str]] = {}
         for tp in sorted(outcomes):
             error = outcomes[tp]
             outcome = "stored" if error is None else text_of(error)
@@ -133,17 +128,14 @@ class CommitSender(object):
         for outcome, partitions in sorted(described.items()):
             log.debug("group %s: commit of %s: %s", self._group.name, ", ".join(partitions), outcome)
 
-    def log_unsent(self, offsets, tps, reason):
-        # type: (Mapping[TP, int], Iterable[TP], str) -> None
+    def log_unsent(self, offsets: Mapping[TP, int], tps: Iterable[TP], reason: str) -> None:
         self.log_outcomes(offsets, dict.fromkeys(tps, "not sent, because " + reason))
 
-    def exit_error(self, tps):
-        # type: (Collection[TP]) -> Optional[CommitFailedError]
+    def exit_error(self, tps: Collection[TP]) -> CommitFailedError | None:
         has_left = self._group.member.has_left_at_exit
         return CommitFailedError(self._group.name, set(tps), _LEFT_AT_EXIT) if has_left else None
 
-    def await_ownership(self, is_last):
-        # type: (bool) -> Any
+    def await_ownership(self, is_last: bool) -> Any:
         """An automatic commit that failed and backed off instead would meet another loop's blocking batch each time."""
         barrier = None if is_last else self._group.member.commit_barrier()
         while barrier is not None:
@@ -154,8 +146,7 @@ class CommitSender(object):
         if confirmation is not None:
             yield confirmation
 
-    def session_confirmation(self):
-        # type: () -> Optional[Future[None]]
+    def session_confirmation(self) -> Future[None] | None:
         """After a blocked event loop, return a Future that waits about a second for ZooKeeper's response; or None.
 
         Delivery resumes with that response, so a commit that backed off instead would meet the next blocking batch.
@@ -169,8 +160,9 @@ class CommitSender(object):
             log.debug(_WAITING, self._group.name)
         return confirmation
 
-    def sendable(self, offsets, tenures, numbers, last_results):
-        # type: (Dict[TP, int], Mapping[TP, int], Mapping[TP, int], Results) -> Dict[TP, int]
+    def sendable(
+        self, offsets: dict[TP, int], tenures: Mapping[TP, int], numbers: Mapping[TP, int], last_results: Results
+    ) -> dict[TP, int]:
         """Return the offsets of an explicit commit's next attempt, or raise the reason why it can no longer succeed."""
         group = self._group
         deleted = {topic for topic, _ in offsets if group.assignment.vanished(topic) is not None}
@@ -193,8 +185,7 @@ class CommitSender(object):
         self.log_unsent(offsets, overtaken, OVERTAKEN)
         return {tp: offsets[tp] for tp in tps if tp not in overtaken}
 
-    def send(self, offsets, metadata, numbers):
-        # type: (Mapping[TP, int], Any, Mapping[TP, int]) -> Any
+    def send(self, offsets: Mapping[TP, int], metadata: Any, numbers: Mapping[TP, int]) -> Any:
         """Make one attempt for offsets whose commits have these `numbers`. Return {tp: None, or the KielError}."""
         tenures = self._commits.tenures(offsets)
         commits = self._commits.begin_attempt(self._offsets.metadata.attach(offsets, metadata), numbers)
@@ -208,8 +199,7 @@ class CommitSender(object):
         return results
 
     @futures.delegating
-    def recommit(self, tps, select):
-        # type: (Collection[TP], Callable[[Dict[TP, Optional[Committed]]], Dict[TP, Committed]]) -> Any
+    def recommit(self, tps: Collection[TP], select: Callable[[dict[TP, Committed | None]], dict[TP, Committed]]) -> Any:
         """Fetch the committed offsets of `tps`, and recommit those that `select` returns. Return {tp: KielError}."""
         yield self.lock.acquire()
         try:
@@ -222,9 +212,8 @@ class CommitSender(object):
             self.lock.release()
         return {tp: result for tp, result in results.items() if isinstance(result, KielError)}
 
-    def _send_with_fallbacks(self, commits):
-        # type: (Dict[TP, Committed]) -> Any
-        results = {}  # type: Dict[TP, Optional[KielError]]
+    def _send_with_fallbacks(self, commits: dict[TP, Committed]) -> Any:
+        results: dict[TP, KielError | None] = {}
         tenures = self._commits.tenures(commits)
         sent = commits
         while sent:
@@ -239,8 +228,7 @@ class CommitSender(object):
                 self._offsets.refresh.note(tp, commits[tp].offset, error is None)
         return results
 
-    def _send_in_parts(self, commits):
-        # type: (Dict[TP, Committed]) -> Any
+    def _send_in_parts(self, commits: dict[TP, Committed]) -> Any:
         """Halve the request for as long as the coordinator refuses its size.
 
         The next commit starts whole again, because the same error can have a temporary cause.
@@ -269,8 +257,7 @@ class CommitSender(object):
                 size = len(held) // 2
         return results
 
-    def _send_once(self, commits):
-        # type: (Dict[TP, Committed]) -> Any
+    def _send_once(self, commits: dict[TP, Committed]) -> Any:
         generation = self._group.member.commit_generation
         if generation is None:
             return dict.fromkeys(commits, DeadlineError(UNCONFIRMED))
@@ -279,8 +266,7 @@ class CommitSender(object):
         return results
 
     @gen.coroutine
-    def send_when_connected(self, requests, send):
-        # type: (Mapping[int, Any], Callable[[], Future[Any]]) -> Any
+    def send_when_connected(self, requests: Mapping[int, Any], send: Callable[[], Future[Any]]) -> Any:
         """Connect, then call `send`. Kafka would accept a GroupedConsumer's commit even for another's partition."""
         ((broker_id, request),) = requests.items()
         topics = request.topics if request.api == "offset_commit" else ()

@@ -9,33 +9,27 @@ import base64
 
 from kiel.coordination.offsets.stranded_retry_warning import MARK
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Optional  # noqa: F401
-
 # Identifies the commits of a ManagedConsumer with `partitions`.
 MANUAL = " kiel-assignment=manual"
 
 
-def append(metadata, tags):
-    # type: (str, str) -> str
+def append(metadata: str, tags: str) -> str:
     if not (tags and metadata.startswith(MARK)):
         return metadata + tags
     packed = base64.b64decode(metadata[len(MARK) :])
     return MARK + base64.b64encode(packed + tags.encode("ascii")).decode("ascii")
 
 
-def decoded(metadata):
-    # type: (Optional[str]) -> str
+def decoded(metadata: str | None) -> str:
     """Return a string that ends with the tags of any client's commit metadata."""
     text = metadata or ""
     if not text.startswith(MARK):
         return text
     try:
         return base64.b64decode(text[len(MARK) :]).decode("latin-1")
-    except (TypeError, ValueError):  # Python 2.7 raises TypeError for invalid base64.
+    except TypeError, ValueError:  # Python 2.7 raises TypeError for invalid base64.
         return ""
 
 
-def is_from_worker(metadata):
-    # type: (Optional[str]) -> bool
+def is_from_worker(metadata: str | None) -> bool:
     return MANUAL in decoded(metadata)

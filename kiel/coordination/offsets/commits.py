@@ -5,18 +5,15 @@ has the number of its acknowledgement, however late it is sent, so it never repl
 """
 
 import collections
+from collections.abc import Callable, Iterable, Mapping
 
 from kiel.exc import BrokerError
 from kiel.groups import verdict
 from kiel.protocol import errors
+lazy from kiel.exc import KielError
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Dict, Iterable, Mapping, Optional, Set, Tuple  # noqa: F401
-
-    from kiel.exc import KielError  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
-
-    Results = Mapping[TP, Optional[KielError]]  # None: stored
+type Results = Mapping[TP, KielError | None]  # None: stored
 
 # The next record's offset, the leader epoch of the record before it (-1: unknown), and the commit metadata
 Committed = collections.namedtuple("Committed", ("offset", "leader_epoch", "metadata"))
@@ -27,46 +24,44 @@ REFUSED = "refused"  # After a non-retriable error, it waits until another parti
 UNKNOWN = "unknown"  # The coordinator does not know the partition. It has its own backoff, and delays no other.
 
 
-class PartitionCommit(object):
+class PartitionCommit:
     """One partition's state while this member owns it. Only ``Commits`` changes it."""
 
     tenure = 0
     acknowledged = -1  # the latest acknowledged offset
     acknowledged_number = 0
-    queue = None  # type: Optional[str]  # where that offset waits
+    queue: str | None = None  # where that offset waits
     is_urgent = False  # Until a commit succeeds, `auto_commit_interval_ms` does not apply.
     taken_number = 0  # of the acknowledgement in the latest automatic commit
-    in_doubt = None  # type: Optional[Tuple[int, Committed]]  # the newest commit that may be stored, and its number
-    committed = None  # type: Optional[int]  # the offset of the latest commit, if that has succeeded
+    in_doubt: tuple[int, Committed] | None = None  # the newest commit that may be stored, and its number
+    committed: int | None = None  # the offset of the latest commit, if that has succeeded
     committed_number = 0  # of the newest commit that has succeeded
-    stored = None  # type: Optional[Committed]  # what the coordinator has last confirmed or returned
-    refusal = None  # type: Optional[KielError]  # the non-retriable error of its automatic commits
-    failing = None  # type: Optional[Tuple[float, KielError]]  # since when its commits fail, and the latest error
+    stored: Committed | None = None  # what the coordinator has last confirmed or returned
+    refusal: KielError | None = None  # the non-retriable error of its automatic commits
+    failing: tuple[float, KielError] | None = None  # since when its commits fail, and the latest error
 
     @property
-    def is_unanswered(self):
-        # type: () -> bool
+    def is_unanswered(self) -> bool:
         return self.failing is not None and is_passing(self.failing[1])
 
 
 _NOT_HELD = PartitionCommit()  # only for reading
 
 
-class Commits(object):
+class Commits:
     """An acknowledgement or a result counts only within its tenure, because another owner may have committed since.
 
     :param interval: the minimum time between automatic commits, except for the retry of a failed one
     :param backoff: returns the time until a retry, given the number of earlier failures
     """
 
-    def __init__(self, interval, backoff):
-        # type: (float, Callable[[int], float]) -> None
+    def __init__(self, interval: float, backoff: Callable[[int], float]) -> None:
         self._interval = interval
         self._backoff = backoff
-        self._partitions = {}  # type: Dict[TP, PartitionCommit]
+        self._partitions: dict[TP, PartitionCommit] = {}
         # An index of PartitionCommit.queue, so that idle partitions cost a commit nothing
-        self._queues = {PENDING: set(), REFUSED: set(), UNKNOWN: set()}  # type: Dict[str, Set[TP]]
-        self._in_flight = {}  # type: Dict[TP, int]  # the automatic commit between take() and settle()
+        self._queues: dict[str, set[TP]] = {PENDING: set(), REFUSED: set(), UNKNOWN: set()}
+        self._in_flight: dict[TP, int] = {}  # the automatic commit between take() and settle()
         self._last_number = 0
         self._not_before = float("-inf")
         self._failures = 0
@@ -75,114 +70,93 @@ class Commits(object):
 
     # -- ownership
 
-    def hold(self, tps):
-        # type: (Iterable[TP]) -> None
+    def hold(self, tps: Iterable[TP]) -> None:
         """Begin a tenure of these partitions."""
         tenure = self.number()
         for tp in tps:
             self._partitions.setdefault(tp, PartitionCommit()).tenure = tenure
 
-    def drop(self, tps):
-        # type: (Iterable[TP]) -> None
+    def drop(self, tps: Iterable[TP]) -> None:
         """End their tenure, and discard their state."""
         for tp in filter(self.holds, tps):
             self._enqueue(tp, None)
             self._in_flight.pop(tp, None)
             del self._partitions[tp]
 
-    def hold_anew(self, tps):
-        # type: (Iterable[TP]) -> None
+    def hold_anew(self, tps: Iterable[TP]) -> None:
         """Discard the state of those of `tps` that are still held."""
         held = list(filter(self.holds, tps))
         self.drop(held)
         self.hold(held)
 
-    def holds(self, tp):
-        # type: (TP) -> bool
+    def holds(self, tp: TP) -> bool:
         return tp in self._partitions
 
-    def tenures(self, tps):
-        # type: (Iterable[TP]) -> Dict[TP, int]
+    def tenures(self, tps: Iterable[TP]) -> dict[TP, int]:
         """Return the current tenures of those of `tps` that are held."""
         return {tp: self._partitions[tp].tenure for tp in tps if tp in self._partitions}
 
-    def stands(self, tp, tenures):
-        # type: (TP, Mapping[TP, int]) -> bool
+    def stands(self, tp: TP, tenures: Mapping[TP, int]) -> bool:
         """Whether the partition has been held without interruption since ``tenures`` returned these."""
         return tenures.get(tp) == self._get(tp).tenure
 
     # -- queries
 
-    def _get(self, tp):
-        # type: (TP) -> PartitionCommit
+    def _get(self, tp: TP) -> PartitionCommit:
         return self._partitions.get(tp, _NOT_HELD)
 
-    def uncommitted(self, queues=(PENDING, REFUSED, UNKNOWN)):
-        # type: (Iterable[str]) -> Dict[TP, int]
+    def uncommitted(self, queues: Iterable[str] = (PENDING, REFUSED, UNKNOWN)) -> dict[TP, int]:
         """Return the acknowledged offsets that wait in these queues."""
         return {tp: self._partitions[tp].acknowledged for queue in queues for tp in self._queues[queue]}
 
-    def in_flight(self):
-        # type: () -> Dict[TP, int]
+    def in_flight(self) -> dict[TP, int]:
         return dict(self._in_flight)
 
-    def has_pending(self):
-        # type: () -> bool
+    def has_pending(self) -> bool:
         return bool(self._queues[PENDING])
 
-    def is_left(self, tp):
-        # type: (TP) -> bool
+    def is_left(self, tp: TP) -> bool:
         """Whether it has an uncommitted offset whose automatic commit may still succeed."""
         return self._get(tp).queue in (PENDING, UNKNOWN) or tp in self._in_flight
 
-    def is_in_doubt(self, tp):
-        # type: (TP) -> bool
+    def is_in_doubt(self, tp: TP) -> bool:
         """Whether one of its commits is in flight, or failed in a way that may still store it."""
         return self._get(tp).in_doubt is not None
 
-    def is_overtaken(self, tp, number):
-        # type: (TP, int) -> bool
+    def is_overtaken(self, tp: TP, number: int) -> bool:
         """Whether a commit that was requested later than `number` has succeeded."""
         return self._get(tp).committed_number > number
 
-    def has_committed(self, tp):
-        # type: (TP) -> bool
+    def has_committed(self, tp: TP) -> bool:
         """Whether a commit has succeeded in this tenure."""
         return self._get(tp).committed_number > 0
 
-    def committed(self, tps):
-        # type: (Iterable[TP]) -> Dict[TP, int]
+    def committed(self, tps: Iterable[TP]) -> dict[TP, int]:
         """Return the offsets of those of `tps` whose latest commit has succeeded."""
         offsets = {tp: self._get(tp).committed for tp in tps}
         return {tp: offset for tp, offset in offsets.items() if offset is not None}
 
-    def stored(self, tp):
-        # type: (TP) -> Optional[Committed]
+    def stored(self, tp: TP) -> Committed | None:
         return self._get(tp).stored
 
-    def refusal(self, tp):
-        # type: (TP) -> Optional[KielError]
+    def refusal(self, tp: TP) -> KielError | None:
         """Return the non-retriable error of its automatic commit, while that waits for its next attempt."""
         return self._get(tp).refusal if tp in self._queues[REFUSED] else None
 
-    def failing(self):
-        # type: () -> Dict[TP, Tuple[float, KielError]]
+    def failing(self) -> dict[TP, tuple[float, KielError]]:
         return {tp: each.failing for tp, each in self._partitions.items() if each.failing is not None}
 
-    def urgent(self):
-        # type: () -> Set[TP]
+    def urgent(self) -> set[TP]:
         return {tp for tp, each in self._partitions.items() if each.is_urgent}
 
-    def has_urgent_commit(self):
-        # type: () -> bool
+    def has_urgent_commit(self) -> bool:
         """Whether an urgent partition's commit is pending, in flight or refused."""
         tps = self._queues[PENDING].union(self._queues[REFUSED], self._in_flight)
         return any(self._partitions[tp].is_urgent for tp in tps)
 
     # -- automatic commits
 
-    def _enqueue(self, tp, queue):
-        # type: (TP, Optional[str]) -> None
+    def _enqueue(self, tp: TP, queue: str | None) -> None:
         partition = self._partitions[tp]
         if partition.queue is not None:
             self._queues[partition.queue].remove(tp)
@@ -190,13 +164,11 @@ class Commits(object):
             self._queues[queue].add(tp)
         partition.queue = queue
 
-    def set_urgent(self, tps, is_urgent):
-        # type: (Iterable[TP], bool) -> None
+    def set_urgent(self, tps: Iterable[TP], is_urgent: bool) -> None:
         for tp in filter(self.holds, tps):
             self._partitions[tp].is_urgent = is_urgent
 
-    def acknowledge(self, tp, offset):
-        # type: (TP, int) -> None
+    def acknowledge(self, tp: TP, offset: int) -> None:
         partition = self._partitions.get(tp)
         if partition is None:
             return
@@ -206,15 +178,13 @@ class Commits(object):
             is_stored = partition.committed == offset and partition.in_doubt is None
             self._enqueue(tp, None if is_stored else PENDING)
 
-    def pause(self, now):
-        # type: (float) -> Optional[float]
+    def pause(self, now: float) -> float | None:
         """Return the time until the next automatic commit is due, or None if nothing waits for one."""
         if self._queues[PENDING]:
             return max(0, self._not_before - now)
         return max(0, self._not_before - now, self._unknown_not_before - now) if self._queues[UNKNOWN] else None
 
-    def take(self, now, is_last=False):
-        # type: (float, bool) -> Tuple[Dict[TP, int], Dict[TP, int]]
+    def take(self, now: float, is_last: bool = False) -> tuple[dict[TP, int], dict[TP, int]]:
         """Return the offsets to commit now and their tenures, for ``settle``. `is_last`: no later commit may follow."""
         queues = [REFUSED, PENDING]
         if is_last or now >= self._unknown_not_before:
@@ -231,8 +201,9 @@ class Commits(object):
             self._not_before = now + self._interval
         return self.in_flight(), self.tenures(self._in_flight)
 
-    def settle(self, now, sent, tenures, results):
-        # type: (float, Mapping[TP, int], Mapping[TP, int], Results) -> Dict[TP, KielError]
+    def settle(
+        self, now: float, sent: Mapping[TP, int], tenures: Mapping[TP, int], results: Results
+    ) -> dict[TP, KielError]:
         """Apply the results of what ``take`` returned. Return the non-retriable errors that are new."""
         news = {}
         retried = set()
@@ -269,14 +240,12 @@ class Commits(object):
 
     # -- the order of commits
 
-    def number(self):
-        # type: () -> int
+    def number(self) -> int:
         """Return a higher number than any before, for a commit, an acknowledgement or a tenure."""
         self._last_number += 1
         return self._last_number
 
-    def automatic_numbers(self, offsets):
-        # type: (Mapping[TP, int]) -> Dict[TP, int]
+    def automatic_numbers(self, offsets: Mapping[TP, int]) -> dict[TP, int]:
         """Return the numbers of offsets that kiel, or an override of ``commit_offsets``, commits automatically."""
         numbers = {}
         for tp, offset in offsets.items():
@@ -284,8 +253,7 @@ class Commits(object):
             numbers[tp] = partition.acknowledged_number if partition.acknowledged == offset else partition.taken_number
         return numbers
 
-    def begin_attempt(self, commits, numbers):
-        # type: (Mapping[TP, Committed], Mapping[TP, int]) -> Dict[TP, Committed]
+    def begin_attempt(self, commits: Mapping[TP, Committed], numbers: Mapping[TP, int]) -> dict[TP, Committed]:
         """Return what to send. A newer commit in doubt replaces an older one, which would move the offset back."""
         newest = {}
         for tp, committed in commits.items():
@@ -295,8 +263,7 @@ class Commits(object):
             newest[tp] = partition.in_doubt[1]
         return newest
 
-    def end_attempt(self, results, numbers):
-        # type: (Results, Mapping[TP, int]) -> None
+    def end_attempt(self, results: Results, numbers: Mapping[TP, int]) -> None:
         """A commit is in doubt until it is refused or its own attempt succeeds."""
         for tp, error in results.items():
             partition = self._get(tp)
@@ -309,8 +276,7 @@ class Commits(object):
             if is_decided:
                 partition.in_doubt = None
 
-    def note_outcome(self, now, tenures, results):
-        # type: (float, Mapping[TP, int], Results) -> None
+    def note_outcome(self, now: float, tenures: Mapping[TP, int], results: Results) -> None:
         """Update ``failing`` from the results of an attempt that began during `tenures`."""
         for tp in [tp for tp in results if self.stands(tp, tenures)]:
             partition = self._partitions[tp]
@@ -324,8 +290,7 @@ class Commits(object):
                 # The coordinator responds again, and the RefusalTracker reports its retriable errors.
                 partition.failing = None
 
-    def note_unanswered(self, since, tenures, error):
-        # type: (float, Mapping[TP, int], KielError) -> None
+    def note_unanswered(self, since: float, tenures: Mapping[TP, int], error: KielError) -> None:
         """Commits have had no response since that time. A non-retriable error remains, because it says more."""
         for tp in [tp for tp in tenures if self.stands(tp, tenures)]:
             partition = self._partitions[tp]
@@ -333,13 +298,11 @@ class Commits(object):
                 first, _ = partition.failing or (since, None)
                 partition.failing = first, error
 
-    def note_stored(self, tp, committed):
-        # type: (TP, Committed) -> None
+    def note_stored(self, tp: TP, committed: Committed) -> None:
         if self.holds(tp):
             self._partitions[tp].stored = committed
 
-    def confirm(self, offsets, number):
-        # type: (Mapping[TP, int], int) -> None
+    def confirm(self, offsets: Mapping[TP, int], number: int) -> None:
         """The explicit commit or transaction with this number has stored `offsets`."""
         for tp in filter(self.holds, offsets):
             partition = self._partitions[tp]
@@ -351,7 +314,6 @@ class Commits(object):
                 self._enqueue(tp, None)
 
 
-def is_passing(error):
-    # type: (Exception) -> bool
+def is_passing(error: Exception) -> bool:
     """Whether the same member may succeed by retrying the commit that failed with `error`."""
     return verdict.word(error) != "refused"

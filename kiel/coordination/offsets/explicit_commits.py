@@ -1,39 +1,41 @@
 """Commits the offsets that a caller passes, as ``commit_offsets()`` and ``process()`` do, and retries them."""
 
+from collections.abc import Collection
+from typing import Any
+
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel import clock, futures
 from kiel.cluster.deadline_errors import timed_out
 from kiel.coordination.offsets.commit_sender import UNCONFIRMED
 from kiel.coordination.offsets.retry_policy import backoff_or_raise
 from kiel.exc import DeadlineError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, List, Optional, Set, Union  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.group_offsets import GroupOffsets  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.group_offsets import GroupOffsets
+lazy from kiel.type_aliases import TP
 
 
-class ExplicitCommits(object):
-    def __init__(self, group, offsets):
-        # type: (GroupContext, GroupOffsets) -> None
+class ExplicitCommits:
+    def __init__(self, group: GroupContext, offsets: GroupOffsets) -> None:
         self._group = group
         self._commits = offsets.commits
         self._sender = offsets.sender
-        self._running = {}  # type: Dict[Future[None], Dict[TP, int]]
+        self._running: dict[Future[None], dict[TP, int]] = {}
 
-    def running(self, tps):
-        # type: (Collection[TP]) -> List[Future[None]]
+    def running(self, tps: Collection[TP]) -> list[Future[None]]:
         """Return the Futures of the running commits that cover any of `tps`."""
         return [each for each, offsets in self._running.items() if any(tp in offsets for tp in tps)]
 
     @futures.public_coroutine
-    def commit(self, offsets, metadata, seconds, done=None, is_automatic=False):
-        # type: (Dict[TP, int], Union[str, Dict[TP, str], None], float, Optional[Set[TP]], bool) -> Any
+    def commit(
+        self,
+        offsets: dict[TP, int],
+        metadata: str | dict[TP, str] | None,
+        seconds: float,
+        done: set[TP] | None = None,
+        is_automatic: bool = False,
+    ) -> Any:
         """Commit `offsets`. Raise the first non-retriable error, or DeadlineError after `seconds`.
 
         `done` collects the partitions that succeed, even if others fail. `is_automatic`: the commit is made on kiel's
@@ -52,8 +54,14 @@ class ExplicitCommits(object):
             del self._running[committing]
 
     @futures.delegating
-    def _commit_with_retries(self, offsets, metadata, seconds, done, is_automatic):
-        # type: (Dict[TP, int], Union[str, Dict[TP, str], None], float, Optional[Set[TP]], bool) -> Any
+    def _commit_with_retries(
+        self,
+        offsets: dict[TP, int],
+        metadata: str | dict[TP, str] | None,
+        seconds: float,
+        done: set[TP] | None,
+        is_automatic: bool,
+    ) -> Any:
         operation = "offset commit for group %s" % self._group.name
         began = clock.now()
         # Records that an iterator has already moved past were acknowledged before this request.
@@ -63,7 +71,7 @@ class ExplicitCommits(object):
             numbers = self._commits.automatic_numbers(offsets)
         else:
             numbers = dict.fromkeys(offsets, self._commits.number())
-        results = {}  # type: Dict[TP, Any]
+        results: dict[TP, Any] = {}
         attempt = 0
         while True:
             confirmation = self._sender.session_confirmation()

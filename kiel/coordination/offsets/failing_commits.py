@@ -5,6 +5,7 @@ non-retriable error, the next attempt may come only with the next record, and th
 """
 
 import collections
+from typing import Any
 
 from kiel import clock
 from kiel.cluster.remedies import remedy
@@ -12,17 +13,12 @@ from kiel.coordination.offsets.commits import is_passing
 from kiel.exc import BrokerConnectionError, BrokerError, error_name, text_of
 from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol import errors
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.exc import KielError  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.exc import KielError
+lazy from kiel.type_aliases import TP
 
 
-def report(group):
-    # type: (GroupContext) -> List[Dict[str, Any]]
+def report(group: GroupContext) -> list[dict[str, Any]]:
     """Return an entry of ``health()["refused"]`` per topic."""
     failing = group.offsets.commits.failing()
     now = clock.now()
@@ -48,8 +44,7 @@ def report(group):
     return entries
 
 
-def _is_tolerated(group, tp, error):
-    # type: (GroupContext, TP, KielError) -> bool
+def _is_tolerated(group: GroupContext, tp: TP, error: KielError) -> bool:
     """A pattern may match a topic that was never meant for this group. Only its start position is uncommitted."""
     if error_name(error) != "TOPIC_AUTHORIZATION_FAILED" or not group.subscription.is_open:
         return False
@@ -58,8 +53,7 @@ def _is_tolerated(group, tp, error):
     return not has_delivered and tp[0] not in group.used.read_at
 
 
-def _remedy(resource, error):
-    # type: (str, KielError) -> str
+def _remedy(resource: str, error: KielError) -> str:
     """Prefer the advice that kiel has put into the error's message."""
     if isinstance(error, BrokerConnectionError) and is_passing(error):
         return "Check the group's coordinator and the network: %s" % text_of(error)

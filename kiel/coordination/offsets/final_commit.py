@@ -1,19 +1,17 @@
 """Commits the acknowledged offsets of partitions that are being revoked, and waits for their other commits."""
 
+from collections.abc import Callable, Collection
+from typing import Any
+
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel import clock, futures
 from kiel.coordination.offsets import log
 from kiel.protocol.offset_commit import OffsetCommitRequest
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Collection, Optional, Set  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.group_offsets import GroupOffsets  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.group_offsets import GroupOffsets
+lazy from kiel.type_aliases import TP
 
 # The first version of OffsetCommit that names topics by their ids (KIP-848, Kafka 4.2)
 USES_TOPIC_IDS = 10
@@ -22,14 +20,14 @@ USES_TOPIC_IDS = 10
 CHECK_SECONDS = 1.0
 
 
-class FinalCommit(object):
-    def __init__(self, group, offsets):
-        # type: (GroupContext, GroupOffsets) -> None
+class FinalCommit:
+    def __init__(self, group: GroupContext, offsets: GroupOffsets) -> None:
         self._group = group
         self._offsets = offsets
 
-    def commit(self, tps, owned, deadline, call_back):
-        # type: (Collection[TP], Set[TP], float, Callable[[], Optional[Future[Any]]]) -> Any
+    def commit(
+        self, tps: Collection[TP], owned: set[TP], deadline: float, call_back: Callable[[], Future[Any] | None]
+    ) -> Any:
         """Commit `tps`, and again after `call_back` unless that returns None. Return a list of those that failed.
 
         `owned` are those of `tps` that the member still owns. close() may shorten `deadline`.
@@ -46,8 +44,7 @@ class FinalCommit(object):
         return left
 
     @gen.coroutine
-    def check_topics(self, topics):
-        # type: (Set[str]) -> Any
+    def check_topics(self, topics: set[str]) -> Any:
         """Detect recreated topics, so that the final commit does not store the deleted topic's offsets.
 
         A broker refuses those itself if commits carry topic ids, as those of transactions do from Kafka 4.4.
@@ -62,8 +59,7 @@ class FinalCommit(object):
                 log.debug("group %s: timed out checking whether its topics were recreated", self._group.name)
 
     @gen.coroutine
-    def flush(self, tps, seconds):
-        # type: (Collection[TP], float) -> Any
+    def flush(self, tps: Collection[TP], seconds: float) -> Any:
         """With `autocommit`, commit `tps` within `seconds`, and return a list of those that failed.
 
         Deleted topics are not retried. With or without `autocommit`, this waits for the application's commits.
@@ -99,10 +95,9 @@ class FinalCommit(object):
         return left
 
     @gen.coroutine
-    def await_manual_commits(self, tps, seconds):
-        # type: (Collection[TP], float) -> Any
+    def await_manual_commits(self, tps: Collection[TP], seconds: float) -> Any:
         """Wait up to `seconds` for the commit in flight, those queued behind it, and the retries of any for `tps`."""
-        acquiring = self._offsets.sender.lock.acquire()  # type: Any
+        acquiring: Any = self._offsets.sender.lock.acquire()
         acquiring.add_done_callback(lambda _: self._offsets.sender.lock.release())
         running = self._offsets.explicit.running(tps)
         try:

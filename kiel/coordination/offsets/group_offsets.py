@@ -1,5 +1,7 @@
 """Connects the components that commit and fetch a member's offsets. Other packages use only its operations."""
 
+from collections.abc import Collection, Iterable, Mapping
+
 from kiel.coordination.offsets.automatic_commits import AutomaticCommits
 from kiel.coordination.offsets.commit_override import CommitOverride
 from kiel.coordination.offsets.commit_sender import CommitSender
@@ -12,20 +14,15 @@ from kiel.coordination.offsets.offset_recommit import OffsetRecommitter
 from kiel.coordination.offsets.offset_requests import OffsetRequests
 from kiel.coordination.offsets.start_commits import StartCommits
 from kiel.exc import DeadlineError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Collection, Dict, Iterable, Mapping, Optional, Set, Tuple, Union  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.commits import Committed  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.commits import Committed
+lazy from kiel.type_aliases import TP
 
 
-class GroupOffsets(object):
+class GroupOffsets:
     """`in_zookeeper`: the offsets are stored there, with version 0 of OffsetCommit."""
 
-    def __init__(self, group, in_zookeeper):
-        # type: (GroupContext, bool) -> None
+    def __init__(self, group: GroupContext, in_zookeeper: bool) -> None:
         self._group = group
         self.are_in_zookeeper = in_zookeeper
         self.commits = Commits(group.client.auto_commit_interval_ms / 1000.0, group.tasks.backoff)
@@ -84,8 +81,7 @@ class GroupOffsets(object):
         self.read_fetch = self.requests.read_fetch
         self.send_when_connected = self.sender.send_when_connected
 
-    def resume(self, tp, committed):
-        # type: (TP, Committed) -> None
+    def resume(self, tp: TP, committed: Committed) -> None:
         """Start a partition at its fetched commit."""
         self.refresh.found(tp, committed.offset)
         self.commits.note_stored(tp, committed)
@@ -93,16 +89,14 @@ class GroupOffsets(object):
         self._group.assignment.start_at(tp, committed.offset, committed.leader_epoch)
         self.metadata.inherit_fingerprint(tp, committed)
 
-    def release(self, tps):
-        # type: (Collection[TP]) -> Dict[TP, int]
+    def release(self, tps: Collection[TP]) -> dict[TP, int]:
         """Stop committing these partitions. Return the offsets of those whose latest commit has succeeded."""
         committed = self.commits.committed(tps)
         self.commits.drop(tps)
         self.refresh.forget(tps)
         return committed
 
-    def acknowledge(self, topic, offsets):
-        # type: (str, Mapping[int, int]) -> None
+    def acknowledge(self, topic: str, offsets: Mapping[int, int]) -> None:
         """Have {partition: offset} committed automatically when that is due."""
         # process() acknowledges records when it takes them, before they are handled.
         if self._group.assignment.processor is None:
@@ -110,26 +104,24 @@ class GroupOffsets(object):
                 self.commits.acknowledge((topic, partition), offset)
             self.automatic.wake()
 
-    def has_unstored(self):
-        # type: () -> bool
+    def has_unstored(self) -> bool:
         """Whether an automatic commit is in flight or pending."""
         return bool(self.commits.in_flight() or (self._group.autocommits and self.commits.has_pending()))
 
     @property
-    def refused_metadata_length(self):
-        # type: () -> Optional[int]
+    def refused_metadata_length(self) -> int | None:
         """The length of the shortest commit metadata that a broker has refused as too large."""
         return self.metadata.shortest_refused
 
     # -- transactions
 
-    def prepare_transaction(self, offsets, metadata):
-        # type: (Mapping[TP, int], Union[str, Dict[TP, str], None]) -> Tuple[Dict[TP, Committed], int]
+    def prepare_transaction(
+        self, offsets: Mapping[TP, int], metadata: str | dict[TP, str] | None
+    ) -> tuple[dict[TP, Committed], int]:
         """Return the commits for TxnOffsetCommit, and their number in the order of this member's commits."""
         return self.metadata.attach(offsets, metadata), self.commits.number()
 
-    def begin_transaction(self, tps):
-        # type: (Set[TP]) -> None
+    def begin_transaction(self, tps: set[TP]) -> None:
         """Suspend recommits until ``end_transaction``. Raise DeadlineError while one of kiel's commits is in flight.
 
         Kafka keeps the commit that it received last, so that one could replace the transaction's offset.
@@ -139,8 +131,13 @@ class GroupOffsets(object):
         if self.explicit.running(self.commits.urgent() & tps):
             raise DeadlineError("group %s: the commit of a start position is still in flight" % self._group.name)
 
-    def transaction_committed(self, commits, number=None, stale=(), sought=()):
-        # type: (Mapping[TP, Committed], Optional[int], Collection[TP], Iterable[Tuple[TP, int]]) -> None
+    def transaction_committed(
+        self,
+        commits: Mapping[TP, Committed],
+        number: int | None = None,
+        stale: Collection[TP] = (),
+        sought: Iterable[tuple[TP, int]] = (),
+    ) -> None:
         """A transaction has stored `commits`. Without a `number`, they are this member's newest.
 
         The tenure of the `stale` partitions has ended meanwhile. `sought` has the earlier offsets to which the

@@ -1,36 +1,33 @@
 """Fetches a consumer group's committed offsets."""
 
+from collections.abc import Collection
+from typing import Any
+
 from tornado import gen
 
 from kiel import clock, futures
 from kiel.coordination.offsets.retry_policy import backoff_or_raise
 from kiel.coordination.offsets.shared_backoff import SharedBackoff
 from kiel.exc import KielError
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.commits import Committed
+lazy from kiel.coordination.offsets.offset_requests import OffsetRequests
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Union  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.commits import Committed  # noqa: F401
-    from kiel.coordination.offsets.offset_requests import OffsetRequests  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
-
-    Fetched = Dict[TP, Union[Committed, KielError, None]]
+type Fetched = dict[TP, Committed | KielError | None]
 
 
-class OffsetFetcher(object):
-    def __init__(self, group, requests):
-        # type: (GroupContext, OffsetRequests) -> None
+class OffsetFetcher:
+    def __init__(self, group: GroupContext, requests: OffsetRequests) -> None:
         self._group = group
         self._requests = requests
         self._backoff = SharedBackoff(group.tasks)
 
     @gen.coroutine
-    def fetch(self, tps, seconds):
-        # type: (Collection[TP], float) -> Any
+    def fetch(self, tps: Collection[TP], seconds: float) -> Any:
         """Return {tp: the Committed, or None}. Raise a non-retriable error, or DeadlineError after `seconds`."""
         operation = "offset fetch for group %s" % self._group.name
-        found = {}  # type: Dict[TP, Any]
+        found: dict[TP, Any] = {}
         attempt = 0
         began = clock.now()
         while True:
@@ -45,8 +42,9 @@ class OffsetFetcher(object):
             yield self._backoff.wait(failed[0], pause, began + seconds)
 
     @futures.delegating
-    def fetch_once(self, tps, for_metadata=False, skips_overrides=False, for_start=False):
-        # type: (Collection[TP], bool, bool, bool) -> Any
+    def fetch_once(
+        self, tps: Collection[TP], for_metadata: bool = False, skips_overrides: bool = False, for_start: bool = False
+    ) -> Any:
         """Return {tp: the Committed, None, or the KielError} after one attempt.
 
         `for_metadata`: the offsets will not be used. The request does not wait for other members' transactions, and

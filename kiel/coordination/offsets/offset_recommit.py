@@ -7,6 +7,8 @@ offset while it is assigned or, with KIP-848, as soon as the group is empty.
 
 import collections
 import itertools
+from collections.abc import Callable, Collection, Iterable, Iterator
+from typing import Any
 
 from tornado import gen
 
@@ -17,17 +19,13 @@ from kiel.coordination.partition_lists import chunks
 from kiel.groups import verdict
 from kiel.log_once import LogOnce
 from kiel.protocol.offset_commit import OffsetCommitRequest
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.commits import Committed
+lazy from kiel.coordination.offsets.group_offsets import GroupOffsets
+lazy from kiel.exc import KielError
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Collection, Dict, Iterable, Iterator, List, Optional, Set  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.commits import Committed  # noqa: F401
-    from kiel.coordination.offsets.group_offsets import GroupOffsets  # noqa: F401
-    from kiel.exc import KielError  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
-
-    Fetched = Dict[TP, Optional[Committed]]
+type Fetched = dict[TP, Committed | None]
 
 log = escaping.logger(__name__)
 
@@ -54,25 +52,22 @@ NO_OFFSET = -1
 _Known = collections.namedtuple("_Known", ("since", "offsets"))
 
 
-class RecommitSchedule(object):
+class RecommitSchedule:
     """Selects the partitions to recommit. It performs no I/O and reads no clock.
 
     Offsets of unknown age fill a step's spare capacity. Others are due at an age between half of `seconds` and
     `seconds`: the more partitions, the earlier.
     """
 
-    def __init__(self, seconds):
-        # type: (float) -> None
+    def __init__(self, seconds: float) -> None:
         self._seconds = seconds
-        self._uncertain = collections.OrderedDict()  # type: Dict[TP, _Known]
-        self._known = collections.OrderedDict()  # type: Dict[TP, _Known]
+        self._uncertain: dict[TP, _Known] = collections.OrderedDict()
+        self._known: dict[TP, _Known] = collections.OrderedDict()
 
-    def __contains__(self, tp):
-        # type: (TP) -> bool
+    def __contains__(self, tp: TP) -> bool:
         return tp in self._known or tp in self._uncertain
 
-    def note(self, tp, offset, now, is_certain):
-        # type: (TP, int, Optional[float], bool) -> None
+    def note(self, tp: TP, offset: int, now: float | None, is_certain: bool) -> None:
         """Record a commit at `now` (None: unknown). Unless `is_certain`, the previous offset may still apply."""
         before = self._uncertain.pop(tp, None) or self._known.pop(tp, None)
         offsets = {offset}
@@ -82,24 +77,20 @@ class RecommitSchedule(object):
         kept = self._known if is_certain and now is not None else self._uncertain
         kept[tp] = _Known(now, offsets)
 
-    def forget(self, tp):
-        # type: (TP) -> None
+    def forget(self, tp: TP) -> None:
         self._uncertain.pop(tp, None)
         self._known.pop(tp, None)
 
-    def is_fresh(self, tp):
-        # type: (TP) -> bool
+    def is_fresh(self, tp: TP) -> bool:
         """Whether this member has recently committed the offset, or found that there is none."""
         return tp in self._known
 
-    def is_same(self, tp, offset):
-        # type: (TP, int) -> bool
+    def is_same(self, tp: TP, offset: int) -> bool:
         """Whether `offset` matches the last known commit."""
         known = self._uncertain.get(tp) or self._known.get(tp)
         return known is not None and offset in known.offsets
 
-    def next(self, now):
-        # type: (float) -> List[TP]
+    def next(self, now: float) -> list[TP]:
         """Return the partitions to recommit in this step."""
         count = len(self._uncertain) + len(self._known)
         limit = max(AT_A_TIME, -(-2 * count // STEPS))
@@ -108,27 +99,24 @@ class RecommitSchedule(object):
         found = [tp for tp in _first(self._known, limit) if self._known[tp].since <= due]
         return found + _first(self._uncertain, limit - len(found))
 
-    def requeue(self, tp):
-        # type: (TP) -> None
+    def requeue(self, tp: TP) -> None:
         """Move a failed partition to the end of the queue."""
         known = self._known.pop(tp, None) or self._uncertain.pop(tp, None)
         if known is not None:
             self._uncertain[tp] = known
 
 
-def _first(tps, count):
-    # type: (Dict[TP, _Known], int) -> List[TP]
+def _first(tps: dict[TP, _Known], count: int) -> list[TP]:
     return list(itertools.islice(tps, count))
 
 
-class OffsetRecommitter(object):
+class OffsetRecommitter:
     """:param group: the consumer's GroupContext
     :param group_offsets: its GroupOffsets
     :param seconds: the maximum age of a committed offset
     """
 
-    def __init__(self, group, group_offsets, seconds):
-        # type: (GroupContext, GroupOffsets, float) -> None
+    def __init__(self, group: GroupContext, group_offsets: GroupOffsets, seconds: float) -> None:
         self._group = group
         self._client = group.client
         self._tasks = group.tasks
@@ -136,30 +124,26 @@ class OffsetRecommitter(object):
         self._group_offsets = group_offsets
         self._seconds = seconds
         self._due = RecommitSchedule(seconds)
-        self._in_flight = set()  # type: Set[TP]
-        self._in_transaction = set()  # type: Set[TP]
+        self._in_flight: set[TP] = set()
+        self._in_transaction: set[TP] = set()
         self._log_once = LogOnce(log)
         self._restorer = OffsetRestorer(group)
 
-    def note(self, tp, offset, is_certain=True):
-        # type: (TP, int, bool) -> None
+    def note(self, tp: TP, offset: int, is_certain: bool = True) -> None:
         """Record a commit, or an attempted commit, by this member."""
         self._due.note(tp, offset, clock.now(), is_certain)
 
-    def found(self, tp, offset):
-        # type: (TP, int) -> None
+    def found(self, tp: TP, offset: int) -> None:
         """Record a committed offset of unknown age."""
         self._due.note(tp, offset, None, True)
 
-    def forget(self, tps):
-        # type: (Iterable[TP]) -> None
+    def forget(self, tps: Iterable[TP]) -> None:
         """Stop refreshing revoked partitions."""
         for tp in tps:
             self._due.forget(tp)
             self._in_transaction.discard(tp)
 
-    def begin_transaction(self, tps):
-        # type: (Collection[TP]) -> bool
+    def begin_transaction(self, tps: Collection[TP]) -> bool:
         """Suspend the recommits of `tps`. Return False while one is in flight: the transaction must wait for it.
 
         Kafka keeps the commit that it received last, so a recommit could undo the transaction's offsets.
@@ -167,17 +151,14 @@ class OffsetRecommitter(object):
         self._in_transaction.update(tps)
         return self._in_flight.isdisjoint(tps)
 
-    def is_in_transaction(self, tp):
-        # type: (TP) -> bool
+    def is_in_transaction(self, tp: TP) -> bool:
         return tp in self._in_transaction
 
-    def end_transaction(self, tps):
-        # type: (Iterable[TP]) -> None
+    def end_transaction(self, tps: Iterable[TP]) -> None:
         self._in_transaction.difference_update(tps)
 
     @gen.coroutine
-    def run(self):
-        # type: () -> Any
+    def run(self) -> Any:
         """Refresh offsets until the client closes."""
         while not self._client.closing:
             yield self._tasks.sleep_unless_closing(self._seconds / STEPS)
@@ -189,8 +170,7 @@ class OffsetRecommitter(object):
                     missing = [tp for tp in due if self._due.is_same(tp, NO_OFFSET)]
                     yield self._send(self._restorable(missing), self._restorer.restore)
 
-    def _can_expire(self):
-        # type: () -> bool
+    def _can_expire(self) -> bool:
         """Whether Kafka counts an offset's retention from its last commit, even while the group has this member."""
         commit_generation = self._group.member.commit_generation
         if commit_generation is None or commit_generation.number == NO_GENERATION:
@@ -200,12 +180,10 @@ class OffsetRecommitter(object):
         version = self._client.cluster.spoken_by_all(OffsetCommitRequest.key)
         return version is not None and version < KEPT_FOR_MEMBERS
 
-    def _restorable(self, tps):
-        # type: (List[TP]) -> List[TP]
+    def _restorable(self, tps: list[TP]) -> list[TP]:
         return [tp for tp in tps if self._group.member.offset_to_restore(tp) is not None]
 
-    def _add_started_partitions(self):
-        # type: () -> Iterator[None]
+    def _add_started_partitions(self) -> Iterator[None]:
         """A subclass can choose a start and commit with its own requests, which kiel does not see."""
         for topic, readers in list(self._assignment.fetcher.readers.items()):
             for partition, reader in list(readers.items()):
@@ -214,8 +192,7 @@ class OffsetRecommitter(object):
             yield None
 
     @gen.coroutine
-    def before_close(self, tps, deadline):
-        # type: (Collection[TP], float) -> Any
+    def before_close(self, tps: Collection[TP], deadline: float) -> Any:
         """Recommit the idle ones of `tps` that no step has reached, as in a job that is shorter than a step.
 
         This follows the application's last commit. At the start of a job, it could undo a subclass's first one.
@@ -238,8 +215,7 @@ class OffsetRecommitter(object):
         except gen.TimeoutError:
             log.info("group %s: timed out recommitting idle offsets before closing", self._client.group_name)
 
-    def _idle_partitions(self, tps):
-        # type: (Iterable[TP]) -> Iterator[Optional[List[TP]]]
+    def _idle_partitions(self, tps: Iterable[TP]) -> Iterator[list[TP] | None]:
         """Collect, in short steps, the partitions without a delivered record whose offset is of unknown age."""
         idle = []
         for tp in tps:
@@ -253,14 +229,12 @@ class OffsetRecommitter(object):
         yield idle
 
     @gen.coroutine
-    def _recommit_before(self, tps, deadline):
-        # type: (List[TP], float) -> Any
+    def _recommit_before(self, tps: list[TP], deadline: float) -> Any:
         """Raise TimeoutError if the coordinator is slow. An unfenced commit must precede the next owner's, though."""
         send_by = min(deadline, clock.now() + CLOSE_SECONDS)
-        selected = {}  # type: Dict[TP, Committed]
+        selected: dict[TP, Committed] = {}
 
-        def select(fetched):
-            # type: (Fetched) -> Dict[TP, Committed]
+        def select(fetched: Fetched) -> dict[TP, Committed]:
             if clock.now() < send_by:
                 selected.update(self._select_at_close(fetched))
             return selected
@@ -275,8 +249,7 @@ class OffsetRecommitter(object):
             else:
                 raise
 
-    def _select_at_close(self, fetched):
-        # type: (Fetched) -> Dict[TP, Committed]
+    def _select_at_close(self, fetched: Fetched) -> dict[TP, Committed]:
         """A commit that is in doubt may still arrive, and the writer of a changed offset may still be active."""
         unchanged = {}
         for tp, committed in fetched.items():
@@ -286,13 +259,11 @@ class OffsetRecommitter(object):
                 unchanged[tp] = committed
         return unchanged
 
-    def _recommit(self, tps, select):
-        # type: (List[TP], Callable[[Fetched], Dict[TP, Committed]]) -> Any
+    def _recommit(self, tps: list[TP], select: Callable[[Fetched], dict[TP, Committed]]) -> Any:
         return self._send(tps, lambda sent: self._group_offsets.sender.recommit(sent, select))
 
     @gen.coroutine
-    def _send(self, tps, commit):
-        # type: (List[TP], Callable[[Set[TP]], Any]) -> Any
+    def _send(self, tps: list[TP], commit: Callable[[set[TP]], Any]) -> Any:
         """Call `commit` with the owned partitions that are in no transaction. It returns {tp: KielError}."""
         sent = set()
         for tp in tps:
@@ -317,14 +288,12 @@ class OffsetRecommitter(object):
             self._due.requeue(tp)
         self._log_failures([error for tp, error in failures.items() if self._assignment.fetcher.is_in_use(tp[0])])
 
-    def _is_being_committed(self, tp):
-        # type: (TP) -> bool
+    def _is_being_committed(self, tp: TP) -> bool:
         """Whether auto commit is retrying a newer offset. A recommit could undo an attempt that arrives late."""
         commits = self._group_offsets.commits
         return bool(self._client.autocommit and commits.is_in_doubt(tp) and commits.is_left(tp))
 
-    def _select_unchanged(self, fetched):
-        # type: (Fetched) -> Dict[TP, Committed]
+    def _select_unchanged(self, fetched: Fetched) -> dict[TP, Committed]:
         """Return the offsets to recommit now, and reschedule the others."""
         unchanged = {}
         for tp, committed in fetched.items():
@@ -341,8 +310,7 @@ class OffsetRecommitter(object):
                 self.found(tp, committed.offset)
         return unchanged
 
-    def _log_failures(self, failures):
-        # type: (List[KielError]) -> None
+    def _log_failures(self, failures: list[KielError]) -> None:
         """Log each non-retriable error once. The next step retries all failures."""
         texts = {str(error) for error in failures if verdict.word(error) == "refused"}
         for text in sorted(texts):

@@ -4,6 +4,8 @@ Once a classic member has joined a group, Kafka counts the retention of all its 
 empty. The commits of workers with `partitions` do not postpone that.
 """
 
+from typing import Any
+
 from tornado import gen
 
 from kiel import escaping
@@ -12,13 +14,9 @@ from kiel.exc import KielError
 from kiel.groups import verdict
 from kiel.log_once import LogOnce
 from kiel.protocol import errors
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Optional, Set  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.commits import Committed  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.commits import Committed
+lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
@@ -35,15 +33,13 @@ NOT_RESTORED = (
 )
 
 
-class OffsetRestorer(object):
-    def __init__(self, group):
-        # type: (GroupContext) -> None
+class OffsetRestorer:
+    def __init__(self, group: GroupContext) -> None:
         self._group = group
         self._log_once = LogOnce(log)
 
     @gen.coroutine
-    def restore(self, tps):
-        # type: (Set[TP]) -> Any
+    def restore(self, tps: set[TP]) -> Any:
         """Restore the offsets of those of `tps` that have none. Return {tp: KielError} for the failures.
 
         Without a topic id, an offset is only logged. It may belong to a deleted topic of the same name.
@@ -56,15 +52,13 @@ class OffsetRestorer(object):
         return failures
 
     @gen.coroutine
-    def report(self, tps):
-        # type: (Set[TP]) -> Any
+    def report(self, tps: set[TP]) -> Any:
         """Like ``restore``, but only log the offsets. A job may delete its group before it closes its consumer."""
         missing, failures = yield self._find_missing(tps)
         self._log_unrestored(missing)
         return failures
 
-    def _log_unrestored(self, tps):
-        # type: (Set[TP]) -> None
+    def _log_unrestored(self, tps: set[TP]) -> None:
         last = {tp: self._group.member.offset_to_restore(tp) for tp in tps}
         vanished = {tp: committed.offset for tp, committed in last.items() if committed is not None}
         if vanished:
@@ -73,8 +67,7 @@ class OffsetRestorer(object):
             self._log_once.warning(NOT_RESTORED, name, describe(vanished), name, offsets, key=offsets)
 
     @gen.coroutine
-    def _find_missing(self, tps):
-        # type: (Set[TP]) -> Any
+    def _find_missing(self, tps: set[TP]) -> Any:
         """Return the partitions without a committed offset, and {tp: KielError}."""
         offsets = self._group.offsets
         fetched = yield offsets.fetcher.fetch_once(tps, skips_overrides=True)
@@ -86,12 +79,10 @@ class OffsetRestorer(object):
         return (missing, failures)
 
     @gen.coroutine
-    def _commit(self, tps):
-        # type: (Set[TP]) -> Any
-        selected = {}  # type: Dict[TP, Committed]
+    def _commit(self, tps: set[TP]) -> Any:
+        selected: dict[TP, Committed] = {}
 
-        def select(fetched):
-            # type: (Dict[TP, Optional[Committed]]) -> Dict[TP, Committed]
+        def select(fetched: dict[TP, Committed | None]) -> dict[TP, Committed]:
             for tp, committed in fetched.items():
                 last = self._group.member.offset_to_restore(tp)
                 if committed is None and last is not None:

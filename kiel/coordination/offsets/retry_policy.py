@@ -1,18 +1,17 @@
 """Decides whether an explicit offset commit or an offset fetch is retried, and after which backoff."""
 
+from collections.abc import Sequence
+
 from kiel import clock
 from kiel.cluster.deadline_errors import timed_out
 from kiel.coordination.offsets.commits import is_passing
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Sequence  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.exc import KielError  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.exc import KielError
 
 
-def backoff_or_raise(group, operation, failed, attempt, began, seconds):
-    # type: (GroupContext, str, Sequence[KielError], int, float, float) -> float
+def backoff_or_raise(
+    group: GroupContext, operation: str, failed: Sequence[KielError], attempt: int, began: float, seconds: float
+) -> float:
     """Return the backoff in seconds after an attempt that ended with the errors in `failed`.
 
     Raise the first non-retriable error, or DeadlineError if the client has stopped or the retry would be too late.

@@ -1,32 +1,27 @@
 """Spaces the retries of a consumer's offset requests while the coordinator loads the group."""
 
 import collections
+from collections.abc import Iterable
+from typing import Any
 
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel import clock, futures
 from kiel.groups import verdict
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterable  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.background_tasks import BackgroundTasks  # noqa: F401
+lazy from kiel.background_tasks import BackgroundTasks
 
 
-class SharedBackoff(object):
+class SharedBackoff:
     """Runs the callers' backoffs one after another, so the retry rate does not depend on how many wait."""
 
-    def __init__(self, tasks):
-        # type: (BackgroundTasks) -> None
+    def __init__(self, tasks: BackgroundTasks) -> None:
         self._tasks = tasks
         self._last_retry_at = float("-inf")
-        self._sleeps = collections.OrderedDict()  # type: Dict[Future[Any], None]
+        self._sleeps: dict[Future[Any], None] = collections.OrderedDict()
 
     @gen.coroutine
-    def wait(self, error, backoff, deadline):
-        # type: (Exception, float, float) -> Any
+    def wait(self, error: Exception, backoff: float, deadline: float) -> Any:
         """Wait until the caller may retry after `error`. If its turn would be too late, it retries at `deadline`."""
         if not verdict.is_loading(error):
             yield self._tasks.sleep_unless_closed(backoff)
@@ -40,14 +35,12 @@ class SharedBackoff(object):
         yield sleep
         self._sleeps.pop(sleep, None)
 
-    def observe(self, results):
-        # type: (Iterable[object]) -> None
+    def observe(self, results: Iterable[object]) -> None:
         """Wake the callers, unless a request's results show that the coordinator is still loading."""
         if self._sleeps and not any(verdict.is_loading(each) for each in results):
             self.wake_all()
 
-    def wake_all(self):
-        # type: () -> None
+    def wake_all(self) -> None:
         self._last_retry_at = float("-inf")
         sleeps = list(self._sleeps)
         self._sleeps.clear()

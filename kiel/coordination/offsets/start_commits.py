@@ -1,24 +1,21 @@
 """Commits the start positions that ``starts/`` has chosen. Until that succeeds, a partition is urgent in Commits."""
 
 import logging
+from collections.abc import Collection, Iterator
+from typing import Any
 
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel import escaping, futures
 from kiel.coordination.offsets.commits import Committed
 from kiel.coordination.partition_lists import describe, sort
 from kiel.exc import BrokerError, KielError, UnknownTopicError
 from kiel.protocol.list_offsets import LATEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Iterator, Optional  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.group_offsets import GroupOffsets  # noqa: F401
-    from kiel.coordination.offsets.offset_fetcher import Fetched  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.group_offsets import GroupOffsets
+lazy from kiel.coordination.offsets.offset_fetcher import Fetched
+lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
@@ -26,9 +23,8 @@ log = escaping.logger(__name__)
 MANUAL_COMMIT_SECONDS = 0.5
 
 
-class StartCommits(object):
-    def __init__(self, group, offsets):
-        # type: (GroupContext, GroupOffsets) -> None
+class StartCommits:
+    def __init__(self, group: GroupContext, offsets: GroupOffsets) -> None:
         self._group = group
         self._consumer = group.client
         self._assignment = group.assignment
@@ -36,8 +32,7 @@ class StartCommits(object):
         self._commits = offsets.commits
         self._probe = futures.resolved(None)  # the latest offset fetch of commit_manually()
 
-    def commit(self, tp, offset, is_first, is_reset):
-        # type: (TP, int, bool, bool) -> None
+    def commit(self, tp: TP, offset: int, is_first: bool, is_reset: bool) -> None:
         """Have a start position or a reset committed. `is_first`: the partition has no committed offset."""
         if is_reset:
             # The application may have committed part of its unacknowledged batch.
@@ -50,8 +45,7 @@ class StartCommits(object):
             # process() or commit_offsets() commits it: a separate commit could undo a later transaction.
             self._commits.set_urgent([tp], True)
 
-    def commit_remaining(self):
-        # type: () -> None
+    def commit_remaining(self) -> None:
         """With autocommit, commit the start positions that an ended process() has left."""
         if not self._group.autocommits or self._consumer.closing:
             return
@@ -60,8 +54,7 @@ class StartCommits(object):
             if not (offset is None or self._commits.is_left(tp) or self._commits.has_committed(tp)):
                 self._group.starts.started(tp, offset, LATEST)
 
-    def _awaiting_manual_commit(self):
-        # type: () -> Dict[TP, int]
+    def _awaiting_manual_commit(self) -> dict[TP, int]:
         """Return the start positions that ``commit_offsets()`` stores in addition to the acknowledged offsets."""
         if self._consumer.auto_offset_reset == "none":
             return {}
@@ -77,8 +70,7 @@ class StartCommits(object):
         return starts
 
     @gen.coroutine
-    def commit_manually(self, metadata):
-        # type: (Optional[str]) -> Any
+    def commit_manually(self, metadata: str | None) -> Any:
         """Commit those positions. The application's own commit neither fails nor waits long for that.
 
         It first fetches their offsets, because another client may have set one. That also spares an unresponsive
@@ -98,8 +90,7 @@ class StartCommits(object):
             log.info("group %s: the coordinator is slow, so start positions are not committed yet", self._group.name)
 
     @gen.coroutine
-    def _attempt_manual_commit(self, probe, metadata):
-        # type: (Future[Fetched], Optional[str]) -> Any
+    def _attempt_manual_commit(self, probe: Future[Fetched], metadata: str | None) -> Any:
         stored = yield probe
         self._commits.set_urgent([tp for tp in stored if isinstance(stored[tp], Committed)], False)
         missing = {tp for tp in stored if stored[tp] is None}
@@ -120,14 +111,12 @@ class StartCommits(object):
                 text = "group %s: could not commit the start position of %s; a new owner may start elsewhere: %s"
                 log.log(level, text, self._group.name, describe(failed), error)
 
-    def uncommitted(self):
-        # type: () -> Iterator[TP]
+    def uncommitted(self) -> Iterator[TP]:
         """Yield the partitions whose start position kiel has yet to commit. A consumer is not ready with any."""
         gone = self._assignment.fetcher.gone
         return (tp for tp in self._commits.urgent() if tp[0] not in gone and self._will_commit(tp))
 
-    def _will_commit(self, tp):
-        # type: (TP) -> bool
+    def _will_commit(self, tp: TP) -> bool:
         if self._group.is_processing:
             return True
         if self._commits.refusal(tp) is not None:
@@ -135,7 +124,6 @@ class StartCommits(object):
             return not self._group.subscription.is_open
         return bool(self._consumer.autocommit and self._commits.is_left(tp))
 
-    def exclude_unreadable(self, topics):
-        # type: (Collection[str]) -> None
+    def exclude_unreadable(self, topics: Collection[str]) -> None:
         """process() continues without these topics, so readiness must not wait for their commits."""
         self._commits.set_urgent([tp for tp in self._commits.urgent() if tp[0] in topics], False)

@@ -5,6 +5,7 @@ Their source offsets are committed, so ``consume()`` never delivers them. The ch
 """
 
 import re
+from typing import Any
 
 from tornado import gen
 
@@ -13,12 +14,8 @@ from kiel.coordination.offsets import LANE
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Optional  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
@@ -31,10 +28,9 @@ DELAY = re.compile(r"(?<![^._-])(\d+)(m?)s(?![^._-])")
 MAX_ATTEMPTS = 5
 
 
-def warn(group, lags):
-    # type: (str, Dict[TP, int]) -> None
+def warn(group: str, lags: dict[TP, int]) -> None:
     """Log a warning for each retry topic with lag."""
-    totals = {}  # type: Dict[str, int]
+    totals: dict[str, int] = {}
     for (topic, _), lag in lags.items():
         if lag > 0:
             totals[topic] = totals.get(topic, 0) + lag
@@ -43,24 +39,21 @@ def warn(group, lags):
         log.warning(text + "Run process() with the same topics and retry_topic to drain it", group, total, topic)
 
 
-class StrandedRetryWarning(object):
+class StrandedRetryWarning:
     """Checks the group of a GroupContext once."""
 
-    def __init__(self, group):
-        # type: (GroupContext) -> None
+    def __init__(self, group: GroupContext) -> None:
         self._group = group
         self._is_checked = False
 
-    def note_commit(self, metadata):
-        # type: (Optional[str]) -> None
+    def note_commit(self, metadata: str | None) -> None:
         """Start the check if process() wrote this commit metadata."""
         if not self._is_checked and metadata and metadata.startswith(MARK):
             self._is_checked = True
             self._group.tasks.spawn(self._check())
 
     @gen.coroutine
-    def _check(self):
-        # type: () -> Any
+    def _check(self) -> Any:
         group = self._group
         attempt = 0
         while not group.client.closing:
@@ -77,8 +70,7 @@ class StrandedRetryWarning(object):
                 return
 
     @gen.coroutine
-    def _lags(self):
-        # type: () -> Any
+    def _lags(self) -> Any:
         group = self._group
         broker_id = yield group.coordinator.wait()
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group.name, topics=None)])

@@ -4,6 +4,9 @@
 report, because both describe the consumer's own group.
 """
 
+from collections.abc import Collection
+from typing import Any
+
 from tornado import gen
 
 from kiel.coordination.offsets.commits import Committed
@@ -13,13 +16,9 @@ from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
 from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Optional, Tuple  # noqa: F401
-
-    from kiel.consuming.consumer_interface import GroupMember  # noqa: F401
-    from kiel.protocol.schema import Request  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.consuming.consumer_interface import GroupMember
+lazy from kiel.protocol.schema import Request
+lazy from kiel.type_aliases import TP
 
 GROUP_SUFFIX = ".kiel-skip"
 
@@ -42,18 +41,16 @@ _COORDINATOR_ERRORS = frozenset(
 )
 
 
-class SkipChannel(object):
+class SkipChannel:
     """Each call makes one attempt."""
 
-    def __init__(self, client, group):
-        # type: (GroupMember, str) -> None
+    def __init__(self, client: GroupMember, group: str) -> None:
         self._client = client
         self._group_id = group + GROUP_SUFFIX
-        self._coordinator = None  # type: Optional[int]
+        self._coordinator: int | None = None
 
     @gen.coroutine
-    def read(self, tps):
-        # type: (Collection[TP]) -> Any
+    def read(self, tps: Collection[TP]) -> Any:
         """Return {tp: (offset, commit metadata)} for the partitions that have an entry. Raises KielError."""
         if not tps:
             return {}
@@ -74,8 +71,7 @@ class SkipChannel(object):
         return {(name, each.partition_index): (each.committed_offset, each.metadata) for name, each in found}
 
     @gen.coroutine
-    def write(self, entries):
-        # type: (Dict[TP, Tuple[int, str]]) -> Any
+    def write(self, entries: dict[TP, tuple[int, str]]) -> Any:
         """Store {tp: (offset, commit metadata)}, and return the tps whose entry is worth another attempt."""
         if not entries:
             return []
@@ -95,16 +91,14 @@ class SkipChannel(object):
             self.disconnect()
         return retriable
 
-    def disconnect(self):
-        # type: () -> None
+    def disconnect(self) -> None:
         """Close the connection. The next request looks up the coordinator again."""
         if self._coordinator is not None:
             self._client.cluster.disconnect(self._coordinator, LANE)
             self._coordinator = None
 
     @gen.coroutine
-    def _send(self, request):
-        # type: (Request) -> Any
+    def _send(self, request: Request) -> Any:
         try:
             if self._coordinator is None:
                 yield self._find_coordinator()
@@ -117,8 +111,7 @@ class SkipChannel(object):
         return response
 
     @gen.coroutine
-    def _find_coordinator(self):
-        # type: () -> Any
+    def _find_coordinator(self) -> Any:
         cluster = self._client.cluster
         candidates = cluster.in_turn(LANE)
         if not candidates:

@@ -8,20 +8,18 @@ a rewind, in a recreated topic or on another member. No step depends on a clock.
 
 import collections
 import random
-
+from collections.abc import Callable
 from shlex import quote as shlex_quote
+from typing import Any
+
 from tornado import gen
 
 from kiel import clock, escaping
 from kiel.coordination.skips.skip_channel import CONFIRMED, READY, REQUESTED, SKIPPED, SkipChannel
 from kiel.exc import AuthorizationError, KielError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Optional, Set, Tuple  # noqa: F401
-
-    from kiel.consuming.partition import PartitionReader  # noqa: F401
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
@@ -34,26 +32,25 @@ DENIED_POLL_SECONDS = 10.0
 _Failure = collections.namedtuple("_Failure", "since token source is_failing skip")
 
 
-class SkipRequests(object):
-    def __init__(self, group):
-        # type: (GroupContext) -> None
+class SkipRequests:
+    def __init__(self, group: GroupContext) -> None:
         self._group = group
         self._channel = SkipChannel(group.client, group.name)
-        self._failures = {}  # type: Dict[Tuple[TP, int], _Failure]
-        self._confirmed = set()  # type: Set[str]  # the tokens of the latest poll
-        self._replies = {}  # type: Dict[TP, Tuple[int, str]]  # not stored yet
+        self._failures: dict[tuple[TP, int], _Failure] = {}
+        self._confirmed: set[str] = set()  # the tokens of the latest poll
+        self._replies: dict[TP, tuple[int, str]] = {}  # not stored yet
         self._is_polling = False
 
-    def advice(self, tp, offset):
-        # type: (TP, int) -> str
+    def advice(self, tp: TP, offset: int) -> str:
         """Return the sentence with the command, for the log line of a failing record."""
         words = [shlex_quote(self._group.name), "%s:%d=%d" % (tp[0], tp[1], offset)]
         if self._group.name.startswith("-") or tp[0].startswith("-"):
             words.insert(0, "--")
         return ". To skip only this record, run `kiel groups skip %s`" % " ".join(words)
 
-    def failed(self, tp, offset, is_failing, skip, source=None):
-        # type: (TP, int, Callable[[], bool], Callable[[], bool], Optional[TP]) -> None
+    def failed(
+        self, tp: TP, offset: int, is_failing: Callable[[], bool], skip: Callable[[], bool], source: TP | None = None
+    ) -> None:
         """Report a failed attempt at one record, once its retry is scheduled. This may call `skip` at once.
 
         :param is_failing: returns whether the record is still being retried
@@ -71,15 +68,13 @@ class SkipRequests(object):
             self._is_polling = True
             self._group.tasks.spawn(self._run())
 
-    def seek_past(self, reader, offset):
-        # type: (PartitionReader, int) -> Callable[[], bool]
+    def seek_past(self, reader: PartitionReader, offset: int) -> Callable[[], bool]:
         """Return the `skip` function for a reader's next record."""
         assignment = self._group.assignment
         tp = reader.topic, reader.partition
         failed_at = reader.progress.moves, reader.position
 
-        def skip():
-            # type: () -> bool
+        def skip() -> bool:
             is_unmoved = assignment.reader(tp) is reader and (reader.progress.moves, reader.position) == failed_at
             # A seek acknowledges all earlier records, so none of them may be unfinished.
             batches = assignment.batches
@@ -94,8 +89,7 @@ class SkipRequests(object):
         return skip
 
     @gen.coroutine
-    def _run(self):
-        # type: () -> Any
+    def _run(self) -> Any:
         seconds = POLL_SECONDS
         try:
             while self._failures or self._replies:
@@ -115,8 +109,7 @@ class SkipRequests(object):
             self._channel.disconnect()
 
     @gen.coroutine
-    def _poll(self):
-        # type: () -> Any
+    def _poll(self) -> Any:
         self._failures = {key: each for key, each in self._failures.items() if each.is_failing()}
         tps = {tp for (tp, _), each in self._failures.items() if clock.now() >= each.since + POLL_SECONDS}
         requests = yield self._channel.read(tps)
@@ -136,14 +129,12 @@ class SkipRequests(object):
         for tp in unstored:
             self._replies.setdefault(tp, replies[tp])
 
-    def _may_skip(self, failure):
-        # type: (_Failure) -> bool
+    def _may_skip(self, failure: _Failure) -> bool:
         ownership = self._group.ownership
         is_owned = failure.source in ownership.tps and failure.source not in ownership.withheld
         return is_owned and self._group.member.is_session_valid(clock.now()) and failure.is_failing()
 
-    def _skip(self, tp, offset):
-        # type: (TP, int) -> None
+    def _skip(self, tp: TP, offset: int) -> None:
         failure = self._failures[tp, offset]
         if not (self._may_skip(failure) and failure.skip()):
             return

@@ -1,21 +1,18 @@
 """Starts the topics of ``SingleConsumer(partitions=...)`` for ``wait_until_ready()`` and for calls without a topic."""
 
 import functools
+from collections.abc import Collection
+from typing import Any
 
 from tornado import gen
+lazy from tornado.concurrent import Future
 
 from kiel import clock, futures
 from kiel.consuming.standalone_assignment import LOOKUP_SECONDS
 from kiel.coordination.standalone.subscribed_assignment import SubscribedAssignment
 from kiel.exc import UnknownTopicError
 from kiel.stored_errors import reset_traceback
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Optional, Tuple  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.consuming.starting_partitions import Start  # noqa: F401
+lazy from kiel.consuming.starting_partitions import Start
 
 
 class ManualAssignment(SubscribedAssignment):
@@ -25,36 +22,30 @@ class ManualAssignment(SubscribedAssignment):
     an existing topic from starting.
     """
 
-    def __init__(self, *arguments):
-        # type: (*Any) -> None
-        super(ManualAssignment, self).__init__(*arguments)
-        self.attempts = {}  # type: Dict[str, Future[None]]
-        self.last_failure = ()  # type: Tuple[BaseException, ...]
-        self._errors = {}  # type: Dict[str, BaseException]  # for each topic's next call
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.attempts: dict[str, Future[None]] = {}
+        self.last_failure: tuple[BaseException, ...] = ()
+        self._errors: dict[str, BaseException] = {}  # for each topic's next call
         # {topic that was started before any call could pass a `start`: the early seeks it used}
-        self._provisional = {}  # type: Dict[str, Dict[int, int]]
+        self._provisional: dict[str, dict[int, int]] = {}
 
     @property
-    def manual_topics(self):
-        # type: () -> Collection[str]
+    def manual_topics(self) -> Collection[str]:
         return getattr(self._consumer, "partitions", None) or ()
 
     @property
-    def has_assignment(self):
-        # type: () -> bool
-        return all(topic in self.since for topic in self.attempts) and super(ManualAssignment, self).has_assignment
+    def has_assignment(self) -> bool:
+        return all(topic in self.since for topic in self.attempts) and super().has_assignment
 
-    def is_subscribed(self, topic):
-        # type: (str) -> bool
-        return topic in self.manual_topics or super(ManualAssignment, self).is_subscribed(topic)
+    def is_subscribed(self, topic: str) -> bool:
+        return topic in self.manual_topics or super().is_subscribed(topic)
 
-    def check_subscribed(self, topic):
-        # type: (str) -> None
+    def check_subscribed(self, topic: str) -> None:
         if topic not in self.manual_topics:
-            super(ManualAssignment, self).check_subscribed(topic)
+            super().check_subscribed(topic)
 
-    def start_manual_topics(self):
-        # type: () -> None
+    def start_manual_topics(self) -> None:
         """Make one attempt for each topic that needs one and has no call of its own."""
         for topic in self.manual_topics:
             if topic in self.assignment.calls or (topic in self.attempts and not self._must_restart(topic)):
@@ -66,8 +57,7 @@ class ManualAssignment(SubscribedAssignment):
                 self.attempts[topic] = attempt
                 self._tasks.when_ended(attempt, functools.partial(self._attempt_ended, topic))
 
-    def _attempt_ended(self, topic, attempt):
-        # type: (str, Future[None]) -> None
+    def _attempt_ended(self, topic: str, attempt: Future[None]) -> None:
         if self.attempts.get(topic) is not attempt:
             return
         del self.attempts[topic]
@@ -80,27 +70,23 @@ class ManualAssignment(SubscribedAssignment):
             self._errors[topic] = error
             self._fetcher.bells.ring(topic)
 
-    def apply_early_seeks(self, topic):
-        # type: (str) -> None
+    def apply_early_seeks(self, topic: str) -> None:
         if topic in self._provisional:
             self._provisional[topic].update(self.early_seeks.get(topic, {}))
-        super(ManualAssignment, self).apply_early_seeks(topic)
+        super().apply_early_seeks(topic)
 
-    def _must_restart(self, topic):
-        # type: (str) -> bool
+    def _must_restart(self, topic: str) -> bool:
         return topic in self._provisional and self._starts.get(topic) not in (None, self.first_timestamp(None))
 
-    def prepare(self, topic, start, deadline):
-        # type: (Optional[str], Start, float) -> Optional[Future[None]]
+    def prepare(self, topic: str | None, start: Start, deadline: float) -> Future[None] | None:
         if topic is None:
             self.start_manual_topics()
         elif self._must_restart(topic):
             return futures.keep_quiet(self._restart(topic, deadline))
-        return super(ManualAssignment, self).prepare(topic, start, deadline)
+        return super().prepare(topic, start, deadline)
 
     @gen.coroutine
-    def _restart(self, topic, deadline):
-        # type: (str, float) -> Any
+    def _restart(self, topic: str, deadline: float) -> Any:
         """Apply the first call's `start`. Seeks take precedence, as if the topic had not started."""
         if topic in self.attempts:
             yield futures.ended([self.attempts[topic]])
@@ -117,11 +103,10 @@ class ManualAssignment(SubscribedAssignment):
         self.early_seeks[topic] = seeks
         yield self._begin(topic, self._starts[topic], deadline)
 
-    def poll(self, topic, has_records):
-        # type: (Optional[str], bool) -> None
+    def poll(self, topic: str | None, has_records: bool) -> None:
         for failed in list(self._errors):
             if failed in self.assignment.topics:
                 del self._errors[failed]
             elif topic in (None, failed):
                 raise reset_traceback(self._errors.pop(failed))
-        super(ManualAssignment, self).poll(topic, has_records)
+        super().poll(topic, has_records)

@@ -1,40 +1,38 @@
 """Starts and stops the subscribed topics of a consumer without a group."""
 
+from collections.abc import Callable
+
+lazy from tornado.concurrent import Future
+
 from kiel import futures
 from kiel.consuming import new_partition_offsets
 from kiel.consuming.standalone_assignment import StandaloneAssignment
 from kiel.protocol.list_offsets import LATEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Dict, List, Optional, Set, Tuple  # noqa: F401
-
-    from tornado.concurrent import Future  # noqa: F401
-
-    from kiel.background_tasks import BackgroundTasks  # noqa: F401
-    from kiel.consuming.assignment import Assignment  # noqa: F401
-    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
-    from kiel.consuming.partition import PartitionReader  # noqa: F401
-    from kiel.consuming.starting_partitions import Start  # noqa: F401
-    from kiel.coordination.subscription import Subscription  # noqa: F401
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.consuming.assignment import Assignment
+lazy from kiel.consuming.consumer_interface import Consumer
+lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.consuming.starting_partitions import Start
+lazy from kiel.coordination.subscription import Subscription
 
 
 class SubscribedAssignment(StandaloneAssignment):
     """A topic that a call has named before it was subscribed keeps its position."""
 
-    def __init__(self, consumer, tasks, assignment, subscription):
-        # type: (Consumer, BackgroundTasks, Assignment, Subscription) -> None
-        super(SubscribedAssignment, self).__init__(consumer, tasks, assignment)
+    def __init__(
+        self, consumer: Consumer, tasks: BackgroundTasks, assignment: Assignment, subscription: Subscription
+    ) -> None:
+        super().__init__(consumer, tasks, assignment)
         self.subscription = subscription
         # The `start` of the latest subscribe(), and where partitions begin that did not exist then
-        self._start = None, None  # type: Tuple[Start, Optional[int]]
-        self._awaited_starts = {}  # type: Dict[str, Tuple[Start, Optional[int]]]  # of listed topics without metadata
-        self._from_end = set()  # type: Set[str]  # the started topics whose first partitions have no position yet
-        self._named = set()  # type: Set[str]  # the topics that calls have named before they started
+        self._start: tuple[Start, int | None] = (None, None)
+        self._awaited_starts: dict[str, tuple[Start, int | None]] = {}  # of listed topics without metadata
+        self._from_end: set[str] = set()  # the started topics whose first partitions have no position yet
+        self._named: set[str] = set()  # the topics that calls have named before they started
         self._is_connected = False
         self._is_following = False
 
-    def subscribe(self, replace, start):
-        # type: (Callable[[], None], Start) -> None
+    def subscribe(self, replace: Callable[[], None], start: Start) -> None:
         """Call `replace` to change the Subscription. The topics that it adds begin at `start`."""
         before = self._start
         timestamp = self.first_timestamp(start)
@@ -46,14 +44,12 @@ class SubscribedAssignment(StandaloneAssignment):
             raise
         self._follow_subscription()
 
-    def connected(self):
-        # type: () -> None
-        super(SubscribedAssignment, self).connected()
+    def connected(self) -> None:
+        super().connected()
         self._is_connected = True
         self._follow_subscription()
 
-    def _follow_subscription(self):
-        # type: () -> None
+    def _follow_subscription(self) -> None:
         """A consumer that never subscribes does none of this."""
         cluster = self._consumer.cluster
         if self._is_connected and not (self._is_following or self.subscription.is_empty):
@@ -68,13 +64,11 @@ class SubscribedAssignment(StandaloneAssignment):
         else:
             self._note_starts()
 
-    def _note_starts(self):
-        # type: () -> None
+    def _note_starts(self) -> None:
         awaited = [topic for topic in self.subscription.topics if topic not in self.since]
         self._awaited_starts = {topic: self._awaited_starts.get(topic, self._start) for topic in awaited}
 
-    def _start_topics(self):
-        # type: () -> None
+    def _start_topics(self) -> None:
         cluster = self._consumer.cluster
         self.subscription.update(cluster)
         self._note_starts()
@@ -87,18 +81,16 @@ class SubscribedAssignment(StandaloneAssignment):
                 self._from_end.add(topic)
             self._follow_in_background(topic)
 
-    def position_later(self, readers):
-        # type: (List[PartitionReader]) -> Future[None]
+    def position_later(self, readers: list[PartitionReader]) -> Future[None]:
         """With END, the partitions that a topic had when it was subscribed start at their ends."""
         if readers and readers[0].topic in self._from_end:
             self._from_end.remove(readers[0].topic)
             is_new = self.subscription.is_new
             self._position([each for each in readers if not is_new(each.topic, each.partition)], LATEST)
             readers = [each for each in readers if is_new(each.topic, each.partition)]
-        return super(SubscribedAssignment, self).position_later(readers) if readers else futures.resolved(None)
+        return super().position_later(readers) if readers else futures.resolved(None)
 
-    def _subscription_changed(self, removed):
-        # type: (Set[str]) -> None
+    def _subscription_changed(self, removed: set[str]) -> None:
         self.subscription.note_assigned(self._named)
         self._named -= self.subscription.removed
         self.assignment.stop_delivering(lambda topic: True, self.subscription.removed)
@@ -107,47 +99,39 @@ class SubscribedAssignment(StandaloneAssignment):
             self._from_end.discard(topic)
             self.stop(topic)
 
-    def _deleted(self, topic, error):
-        # type: (str, Exception) -> None
+    def _deleted(self, topic: str, error: Exception) -> None:
         """A pattern keeps nothing of a deleted match. The fetcher is still iterating over its topics."""
         if self.subscription.is_open and self.subscription.covers(topic):
             self._consumer.loop.add_callback(self._stop_deleted, topic)
 
-    def _stop_deleted(self, topic):
-        # type: (str) -> None
+    def _stop_deleted(self, topic: str) -> None:
         if topic in self._fetcher.gone and topic not in self.assignment.calls and not self._consumer.closing:
             self.stop(topic)
 
     # -- calls
 
     @property
-    def has_assignment(self):
-        # type: () -> bool
+    def has_assignment(self) -> bool:
         return not self.subscription.awaits_metadata
 
-    def has_started(self, topic):
-        # type: (str) -> bool
+    def has_started(self, topic: str) -> bool:
         """A subscribed topic that does not exist needs no position, because its later partitions start at ``since``."""
         return topic in self.since or topic in self._awaited_starts
 
-    def is_subscribed(self, topic):
-        # type: (str) -> bool
+    def is_subscribed(self, topic: str) -> bool:
         return bool(self.subscription.covers(topic))
 
-    def check_subscribed(self, topic):
-        # type: (str) -> None
+    def check_subscribed(self, topic: str) -> None:
         if not self.subscription.covers(topic):
-            super(SubscribedAssignment, self).check_subscribed(topic)
+            super().check_subscribed(topic)
 
-    def prepare(self, topic, start, deadline):
-        # type: (Optional[str], Start, float) -> Optional[Future[None]]
+    def prepare(self, topic: str | None, start: Start, deadline: float) -> Future[None] | None:
         """A subscribed topic starts when its metadata arrives, at the `start` of its subscription."""
         if topic is not None and topic not in self.since and self.subscription.covers(topic):
             self._named.add(topic)
             return None
-        return super(SubscribedAssignment, self).prepare(topic, start, deadline)
+        return super().prepare(topic, start, deadline)
 
-    def poll(self, topic, has_records):
-        # type: (Optional[str], bool) -> None
+    def poll(self, topic: str | None, has_records: bool) -> None:
         if self._is_following:
             self.subscription.raise_refusal(self._fetcher.readers, has_records)

@@ -12,6 +12,9 @@ With manual commits, a quiet partition may never have had an offset. The first r
 as the upgrade from kiel 0.19, from delivering the history that the group has deliberately skipped.
 """
 
+from collections.abc import Collection, Iterator
+from typing import Any
+
 from tornado import gen
 
 from kiel import futures
@@ -22,51 +25,41 @@ from kiel.coordination.starts import group_start
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Iterator, List, Optional, Union  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.offset_fetcher import Fetched  # noqa: F401
-    from kiel.coordination.starts.group_start import GroupStart  # noqa: F401
-    from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.offset_fetcher import Fetched
+lazy from kiel.coordination.starts.group_start import GroupStart
+lazy from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets
+lazy from kiel.type_aliases import TP
 
 
-class EarliestPolicy(object):
-    def __init__(self, group, zookeeper_offsets):
-        # type: (GroupContext, ZookeeperOffsets) -> None
+class EarliestPolicy:
+    def __init__(self, group: GroupContext, zookeeper_offsets: ZookeeperOffsets) -> None:
         self._group = group
         self._zookeeper_offsets = zookeeper_offsets
-        self._group_starts = {}  # type: Dict[str, GroupStart]  # the earliest one in each topic's commits
+        self._group_starts: dict[str, GroupStart] = {}  # the earliest one in each topic's commits
         group.assignment.on_topic_recreated.append(self._forget)
 
-    def retain(self, topics):
-        # type: (Collection[str]) -> None
+    def retain(self, topics: Collection[str]) -> None:
         """Discard the state of all other topics."""
         self._group_starts = {topic: start for topic, start in self._group_starts.items() if topic in topics}
 
-    def _forget(self, topic):
-        # type: (str) -> None
+    def _forget(self, topic: str) -> None:
         self._group_starts.pop(topic, None)
 
-    def note_commit(self, topic, metadata):
-        # type: (str, Optional[str]) -> None
+    def note_commit(self, topic: str, metadata: str | None) -> None:
         """Keep the GroupStart of a fetched commit, so that this member's commits pass it on."""
         start = group_start.read(metadata)
         if start is not None:
             self._group_starts[topic] = min(start, self._group_starts.get(topic, start))
 
-    def group_start(self, topic):
-        # type: (str) -> GroupStart
+    def group_start(self, topic: str) -> GroupStart:
         return self._group_starts.get(topic, group_start.FROM_BEGINNING)
 
     @gen.coroutine
-    def look_up(self, tps):
-        # type: (List[TP]) -> Any
+    def look_up(self, tps: list[TP]) -> Any:
         """Return {tp: offset, EARLIEST or KielError}. The caller retries the omitted partitions."""
         if self._group.commits_starts:
-            found = dict.fromkeys(tps, EARLIEST)  # type: Dict[TP, Union[int, KielError]]
+            found: dict[TP, int | KielError] = dict.fromkeys(tps, EARLIEST)
         else:
             found = yield self._since_group_start(tps)
         undecided = [tp for tp in tps if found.get(tp) == EARLIEST]
@@ -76,10 +69,9 @@ class EarliestPolicy(object):
         return found
 
     @gen.coroutine
-    def _since_group_start(self, tps):
-        # type: (List[TP]) -> Any
+    def _since_group_start(self, tps: list[TP]) -> Any:
         """Like ``look_up``. EARLIEST means that the GroupStart does not apply, or that the log has no timestamps."""
-        found = {}  # type: Dict[TP, Union[int, KielError]]
+        found: dict[TP, int | KielError] = {}
         errors = yield self._read_group_starts(tps)
         lookups = []
         for topic, partitions in by_topic(tps).items():
@@ -97,22 +89,20 @@ class EarliestPolicy(object):
         return found
 
     @gen.coroutine
-    def _read_group_starts(self, tps):
-        # type: (List[TP]) -> Any
+    def _read_group_starts(self, tps: list[TP]) -> Any:
         """Fetch the commits of the topics' other partitions. Return {topic: the error that hid one of them}."""
         uncommitted = set(tps)
-        others = []  # type: List[TP]
+        others: list[TP] = []
         for topic in by_topic(tps):
             if topic not in self._group_starts:
                 others += [(topic, each) for each in self._group.client.cluster.topics.get(topic, ())]
-        errors = {}  # type: Dict[str, KielError]
+        errors: dict[str, KielError] = {}
         for some in chunks([tp for tp in others if tp not in uncommitted], PARTITIONS_PER_REQUEST):
             fetched = yield self._group.offsets.fetch_once(some, for_metadata=True)
             yield futures.in_slices(self._note_commits(fetched, errors))
         return errors
 
-    def _note_commits(self, fetched, errors):
-        # type: (Fetched, Dict[str, KielError]) -> Iterator[None]
+    def _note_commits(self, fetched: Fetched, errors: dict[str, KielError]) -> Iterator[None]:
         for (topic, _), result in fetched.items():
             if isinstance(result, Committed):
                 self.note_commit(topic, result.metadata)

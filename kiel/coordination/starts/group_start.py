@@ -10,9 +10,6 @@ import re
 
 from kiel.coordination.offsets import commit_tags
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Optional  # noqa: F401
-
 _TAG = re.compile(r" kiel-start=([0-9]{1,18}),([0-9]{1,10}),([01])\Z")
 
 # `time` is in epoch milliseconds, and the topic had `partition_count` partitions then. After a takeover, the group
@@ -24,14 +21,12 @@ GroupStart = collections.namedtuple("GroupStart", ("time", "partition_count", "i
 FROM_BEGINNING = GroupStart(0, 0, False)
 
 
-def write(metadata, start):
-    # type: (str, GroupStart) -> str
+def write(metadata: str, start: GroupStart) -> str:
     """Return kiel's own commit metadata with the tag for `start`."""
     return commit_tags.append(metadata, " kiel-start=%d,%d,%d" % start)
 
 
-def read(metadata):
-    # type: (Optional[str]) -> Optional[GroupStart]
+def read(metadata: str | None) -> GroupStart | None:
     """Return the start in any client's commit metadata, or None if it has no valid tag."""
     match = _TAG.search(commit_tags.decoded(metadata))
     if match is None:

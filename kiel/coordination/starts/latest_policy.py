@@ -14,6 +14,8 @@ belongs to a topic without any commit                     the end
 
 import collections
 import time
+from collections.abc import Collection, Iterator
+from typing import Any
 
 from tornado import gen
 
@@ -26,13 +28,9 @@ from kiel.coordination.starts.skipped_records import NO_COMMIT, NO_OFFSET, OLD_T
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST, LATEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Iterator, List, Optional, Set, Tuple  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.offset_fetcher import Fetched  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.offset_fetcher import Fetched
+lazy from kiel.type_aliases import TP
 
 # How long a group may take to assign and start the partitions that it knows of
 SETTLING_MS = 60000
@@ -49,25 +47,22 @@ Lookup = collections.namedtuple("Lookup", ("since", "fallback", "doubt"))
 TopicCommits = collections.namedtuple("TopicCommits", ("committed", "errors"))
 
 
-class LatestPolicy(object):
+class LatestPolicy:
     """Keeps ``group_starts``, which is {topic: GroupStart}, and derives each partition's Lookup from it."""
 
-    def __init__(self, group):
-        # type: (GroupContext) -> None
+    def __init__(self, group: GroupContext) -> None:
         self._group = group
         self._cluster = group.client.cluster
         self._connected_at = _now()
         self.met_starting_broker = self._cluster.is_from_starting_broker  # so every topic looks new
-        self.group_starts = {}  # type: Dict[str, GroupStart]
-        self._growth = {}  # type: Dict[str, Tuple[int, float]]  # {topic: (partition count, when that was first seen)}
+        self.group_starts: dict[str, GroupStart] = {}
+        self._growth: dict[str, tuple[int, float]] = {}  # {topic: (partition count, when that was first seen)}
 
-    def retain(self, topics):
-        # type: (Collection[str]) -> None
+    def retain(self, topics: Collection[str]) -> None:
         """Discard the state of all other topics."""
         self.group_starts = {topic: start for topic, start in self.group_starts.items() if topic in topics}
 
-    def note_metadata(self):
-        # type: () -> None
+    def note_metadata(self) -> None:
         now = clock.now()
         before = self._growth
         self._growth = {}
@@ -79,20 +74,18 @@ class LatestPolicy(object):
     # -- the group's commits
 
     @gen.coroutine
-    def read_commits(self, uncommitted, fetched, begun):
-        # type: (List[TP], Fetched, Set[str]) -> Any
+    def read_commits(self, uncommitted: list[TP], fetched: Fetched, begun: set[str]) -> Any:
         """Give each topic of `fetched` a GroupStart, and return the TopicCommits that `uncommitted` depend on.
 
         A topic whose start was stored in a commit is added to `begun`.
         """
-        others = {}  # type: Fetched
+        others: Fetched = {}
         wanted = [tp for tp in self._related_partitions(uncommitted) if tp not in fetched]
         for some in chunks(wanted, PARTITIONS_PER_REQUEST):
             others.update((yield self._group.offsets.fetch_once(some, for_metadata=True)))
         return (yield futures.in_slices(self._note_group_starts(fetched, others, begun)))
 
-    def _related_partitions(self, uncommitted):
-        # type: (List[TP]) -> Iterator[TP]
+    def _related_partitions(self, uncommitted: list[TP]) -> Iterator[TP]:
         """Yield the partitions whose commits may tell more about these than is known."""
         starting = by_topic(uncommitted)
         may_lack_commits = self._group.used.is_on_demand or not self._group.commits_starts
@@ -109,8 +102,7 @@ class LatestPolicy(object):
                 if topic not in starting:
                     yield topic, 0
 
-    def _note_group_starts(self, fetched, others, begun):
-        # type: (Fetched, Fetched, Set[str]) -> Iterator[Optional[TopicCommits]]
+    def _note_group_starts(self, fetched: Fetched, others: Fetched, begun: set[str]) -> Iterator[TopicCommits | None]:
         assigned = self._group.assignment.topics
         found = TopicCommits(set(), {})
         for (topic, _), result in list(fetched.items()) + list(others.items()):
@@ -133,8 +125,7 @@ class LatestPolicy(object):
             yield None
         yield found
 
-    def _new_group_start(self, topic, partitions, is_takeover):
-        # type: (str, List[int], bool) -> GroupStart
+    def _new_group_start(self, topic: str, partitions: list[int], is_takeover: bool) -> GroupStart:
         known = set(range(max(partitions) + 1)).union(self._cluster.topics.get(topic, ()))
         count = sum(not self._group.subscription.is_new(topic, partition) for partition in known)
         # The group has been waiting for a topic that was created after the subscription.
@@ -142,15 +133,13 @@ class LatestPolicy(object):
 
     # -- lookups
 
-    def pattern_start(self):
-        # type: () -> Optional[int]
+    def pattern_start(self) -> int | None:
         """Return when the group began to read any topic of its pattern, or None if that does not apply."""
         if not (self._group.subscription.is_open and self.group_starts):
             return None
         return int(min(self.group_starts.values()).time)
 
-    def lookup(self, tp, has_commits, has_begun, pattern_start):
-        # type: (TP, bool, bool, Optional[int]) -> Lookup
+    def lookup(self, tp: TP, has_commits: bool, has_begun: bool, pattern_start: int | None) -> Lookup:
         """Apply the table above. `has_commits` and `has_begun` describe the partition's topic."""
         added = self._if_added(tp)
         if self._group.commits_starts:
@@ -164,8 +153,7 @@ class LatestPolicy(object):
         # The previous owner may not have read records that precede this member's start, so all are in doubt.
         return Lookup(LATEST, LATEST, Doubt(NO_COMMIT, EARLIEST))
 
-    def _if_added(self, tp):
-        # type: (TP) -> Optional[Lookup]
+    def _if_added(self, tp: TP) -> Lookup | None:
         """Return the Lookup of a partition that is new to the group, or None for an original one."""
         start = self.group_starts[tp[0]]
         if start.partition_count == 0:
@@ -176,8 +164,9 @@ class LatestPolicy(object):
             return _appeared_since(self._connected_at)
         return None
 
-    def _before_first_use(self, topic, has_commits, has_begun, pattern_start):
-        # type: (str, bool, bool, Optional[int]) -> Optional[Lookup]
+    def _before_first_use(
+        self, topic: str, has_commits: bool, has_begun: bool, pattern_start: int | None
+    ) -> Lookup | None:
         """Return the Lookup if the previous owner may have been ready without using the topic, or None."""
         if pattern_start is None or not self._group.used.is_on_demand:
             return None
@@ -189,15 +178,13 @@ class LatestPolicy(object):
             return Lookup(pattern_start, LATEST, None)
         return None
 
-    def _has_had_owner(self, tp):
-        # type: (TP) -> bool
+    def _has_had_owner(self, tp: TP) -> bool:
         """Whether the partition has existed for so long that every member knows of it, and one has been reading it."""
         count, seen_at = self._growth.get(tp[0], (0, 0.0))
         age_ms = (clock.now() - seen_at) * 1000
         return tp[1] < count and age_ms > self._group.client.metadata_max_age_ms + SETTLING_MS
 
-    def _with_committed_starts(self, topic, pattern_start):
-        # type: (str, Optional[int]) -> Lookup
+    def _with_committed_starts(self, topic: str, pattern_start: int | None) -> Lookup:
         """An original partition has lost its offset, unless no owner has been ready yet."""
         start = self.group_starts[topic]
         if start.is_takeover:
@@ -206,21 +193,18 @@ class LatestPolicy(object):
         is_new_group = since >= max(self._connected_at, _now() - SETTLING_MS)
         return Lookup(LATEST, LATEST, None if is_new_group else Doubt(NO_OFFSET, since))
 
-    def _with_manual_commits(self, topic, has_begun):
-        # type: (str, bool) -> Lookup
+    def _with_manual_commits(self, topic: str, has_begun: bool) -> Lookup:
         """An original partition may have older records, so an allowance for clock skew would replay them."""
         start = self.group_starts[topic]
         doubt = Doubt(UNTAGGED_COMMITS, EARLIEST) if start.is_takeover else None
         return Lookup(start.time if has_begun else LATEST, LATEST, doubt)
 
 
-def _now():
-    # type: () -> int
+def _now() -> int:
     """Return the first timestamp that no existing record can have, in epoch milliseconds."""
     return int(time.time() * 1000) + 1
 
 
-def _appeared_since(timestamp):
-    # type: (int) -> Lookup
+def _appeared_since(timestamp: int) -> Lookup:
     """An old topic also appears late, after stale metadata or a new ACL, so this is not simply EARLIEST."""
     return Lookup(max(0, timestamp - CLOCK_SKEW_MS), EARLIEST, Doubt(OLD_TIMESTAMPS, EARLIEST))

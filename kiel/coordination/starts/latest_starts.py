@@ -6,6 +6,8 @@ own position, and keeps an out-of-range reset that the application has not commi
 
 import collections
 import time
+from collections.abc import Collection, Iterable, Iterator
+from typing import Any
 
 from tornado import gen
 
@@ -17,18 +19,14 @@ from kiel.coordination.starts import old_partitions, skipped_records
 from kiel.coordination.starts.latest_policy import LatestPolicy
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Dict, Iterable, Iterator, List, Optional, Set  # noqa: F401
-
-    from kiel.consuming.partition import PartitionReader  # noqa: F401
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.offset_fetcher import Fetched  # noqa: F401
-    from kiel.coordination.starts.latest_policy import Lookup, TopicCommits  # noqa: F401
-    from kiel.coordination.starts.skipped_records import Doubt  # noqa: F401
-    from kiel.coordination.starts.start_positions import StartPositions, Tenures  # noqa: F401
-    from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.offset_fetcher import Fetched
+lazy from kiel.coordination.starts.latest_policy import Lookup, TopicCommits
+lazy from kiel.coordination.starts.skipped_records import Doubt
+lazy from kiel.coordination.starts.start_positions import StartPositions, Tenures
+lazy from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets
+lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
@@ -36,22 +34,20 @@ log = escaping.logger(__name__)
 _Reset = collections.namedtuple("_Reset", ("expired", "offset", "topic_id"))
 
 
-class LatestStarts(object):
-    def __init__(self, group, starts, zookeeper_offsets):
-        # type: (GroupContext, StartPositions, ZookeeperOffsets) -> None
+class LatestStarts:
+    def __init__(self, group: GroupContext, starts: StartPositions, zookeeper_offsets: ZookeeperOffsets) -> None:
         self._group = group
         self._consumer = group.client
         self._assignment = group.assignment
         self._starts = starts
         self.policy = LatestPolicy(group)
         self.ignored_offsets = skipped_records.IgnoredOffsets(group, zookeeper_offsets)
-        self._resets = {}  # type: Dict[TP, _Reset]
-        self._resumes = {}  # type: Dict[TP, int]  # where a partition without any commit resumes, until it moves
-        self._revoked = set()  # type: Set[TP]  # those without a commit that the current rebalance has revoked
-        self._unreported = {}  # type: Dict[TP, Doubt]  # for partitions that started before their topic was in use
+        self._resets: dict[TP, _Reset] = {}
+        self._resumes: dict[TP, int] = {}  # where a partition without any commit resumes, until it moves
+        self._revoked: set[TP] = set()  # those without a commit that the current rebalance has revoked
+        self._unreported: dict[TP, Doubt] = {}  # for partitions that started before their topic was in use
 
-    def retain(self, topics):
-        # type: (Collection[str]) -> None
+    def retain(self, topics: Collection[str]) -> None:
         """Discard the state of all other topics."""
         self.policy.retain(topics)
         self._resets = {tp: reset for tp, reset in self._resets.items() if tp[0] in topics}
@@ -60,15 +56,15 @@ class LatestStarts(object):
 
     # -- choosing
 
-    def start(self, tps, fetched, tenures, begun, failed):
-        # type: (List[TP], Fetched, Tenures, Set[str], Set[TP]) -> Any
+    def start(self, tps: list[TP], fetched: Fetched, tenures: Tenures, begun: set[str], failed: set[TP]) -> Any:
         """Try once to position `tps`, which have no committed offset. Runs inside a ``futures.delegating`` caller."""
         commits = yield self.policy.read_commits(tps, fetched, begun)
         lookups = yield futures.in_slices(self._plan(tps, commits, tenures, begun, failed))
         yield [self._look_up(lookup, some, tenures, failed) for lookup, some in lookups.items()]
 
-    def _plan(self, tps, commits, tenures, begun, failed):
-        # type: (List[TP], TopicCommits, Tenures, Set[str], Set[TP]) -> Iterator[Any]
+    def _plan(
+        self, tps: list[TP], commits: TopicCommits, tenures: Tenures, begun: set[str], failed: set[TP]
+    ) -> Iterator[Any]:
         """Start the partitions that need no Lookup, in short steps. The result is {Lookup: the other tps}."""
         lookups = collections.defaultdict(list)
         pattern_start = self.policy.pattern_start()
@@ -88,8 +84,7 @@ class LatestStarts(object):
             yield None
         yield lookups
 
-    def _return_to_start(self, tp, has_commits):
-        # type: (TP, bool) -> bool
+    def _return_to_start(self, tp: TP, has_commits: bool) -> bool:
         """Start a partition from what this member knows of it. Return False if that does not apply."""
         offset = self._starts.chosen(tp)
         if offset is not None and not (has_commits or self._group.commits_starts):
@@ -101,8 +96,7 @@ class LatestStarts(object):
         return True
 
     @gen.coroutine
-    def _look_up(self, lookup, tps, tenures, failed):
-        # type: (Lookup, List[TP], Tenures, Set[TP]) -> Any
+    def _look_up(self, lookup: Lookup, tps: list[TP], tenures: Tenures, failed: set[TP]) -> Any:
         is_timestamp = lookup.since not in (EARLIEST, LATEST)
         if not is_timestamp and lookup.doubt is None:
             yield futures.in_slices(self._starts.apply(tps, dict.fromkeys(tps, lookup.since), tenures, failed))
@@ -111,7 +105,7 @@ class LatestStarts(object):
         if is_timestamp and self.policy.met_starting_broker:
             undetermined = [tp for tp in tps if found[tp] == EARLIEST]
             found.update((yield old_partitions.end_offsets(self._consumer, undetermined, lookup.since)))
-        skipped = {}  # type: Dict[TP, Any]
+        skipped: dict[TP, Any] = {}
         if lookup.doubt is not None:
             starts = {tp: offset for tp, offset in found.items() if not isinstance(offset, KielError)}
             skipped = yield skipped_records.count(self._group, starts, lookup.doubt)
@@ -125,8 +119,7 @@ class LatestStarts(object):
 
     # -- partitions that have started
 
-    def started(self, tp, offset, timestamp):
-        # type: (TP, int, Optional[int]) -> None
+    def started(self, tp: TP, offset: int, timestamp: int | None) -> None:
         self._resumes[tp] = offset
         if timestamp is None and self._assignment.out_of_range.value == "latest" and not self._group.commits_starts:
             expired = self._assignment.assigned_reader(tp).progress.expired_position
@@ -136,8 +129,7 @@ class LatestStarts(object):
                 self._resets[tp] = _Reset(expired, offset, topic_id)
         self.report([tp])
 
-    def note_commit(self, tp, committed):
-        # type: (TP, int) -> None
+    def note_commit(self, tp: TP, committed: int) -> None:
         """If the committed offset has expired, resume at this member's last reset. Another would skip more records."""
         self._unreported.pop(tp, None)
         reset = self._resets.pop(tp, None)
@@ -147,10 +139,9 @@ class LatestStarts(object):
         self._assignment.start_at(tp, reset.offset)
         self._assignment.started(tp, reset.offset, None)
 
-    def report(self, tps):
-        # type: (Iterable[TP]) -> None
+    def report(self, tps: Iterable[TP]) -> None:
         """Warn about the records that were skipped before these partitions' topics were in use."""
-        by_doubt = collections.defaultdict(dict)  # type: Dict[Doubt, Dict[TP, int]]
+        by_doubt: dict[Doubt, dict[TP, int]] = collections.defaultdict(dict)
         for tp in tps:
             reader = self._assignment.assigned_reader(tp)
             if tp in self._unreported and reader.is_in_use and reader.position is not None:
@@ -160,16 +151,14 @@ class LatestStarts(object):
 
     # -- partitions that leave without a commit
 
-    def revoking(self, tp, reader):
-        # type: (TP, PartitionReader) -> None
+    def revoking(self, tp: TP, reader: PartitionReader) -> None:
         self._revoked.add(tp)
         acknowledged = self._assignment.batches.acknowledged.get(tp[0], {}).get(tp[1])
         # process() acknowledges records before they are handled.
         if acknowledged is not None and not self._group.is_processing:
             self._resumes[tp] = reader.progress.rewind_offset(acknowledged)
 
-    def note_assignment(self):
-        # type: () -> None
+    def note_assignment(self) -> None:
         """Once a rebalance is complete, the revoked partitions that did not return have another owner."""
         ownership = self._group.ownership
         if self._revoked and self._group.member.is_current and not ownership.is_adopting:
@@ -177,8 +166,7 @@ class LatestStarts(object):
                 self._resumes.pop(tp, None)
             self._revoked = {tp for tp in self._revoked if tp in ownership.withheld}
 
-    def undo_resumes(self, tps):
-        # type: (Iterable[TP]) -> Dict[TP, int]
+    def undo_resumes(self, tps: Iterable[TP]) -> dict[TP, int]:
         """A transaction with records of these revoked partitions has aborted, so their acknowledgements are void.
 
         Returns the offsets to rewind to, for those that have already resumed.

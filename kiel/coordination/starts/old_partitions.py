@@ -4,23 +4,21 @@ After a starting broker's empty metadata, every topic looks new, and so would be
 partition's segments have changed since then, it may really be new, so it keeps that start.
 """
 
+from collections.abc import Collection
+from typing import Any
+
 from tornado import gen
 
 from kiel.consuming import offsets
 from kiel.consuming.new_partition_offsets import offsets_at, read_offset
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection  # noqa: F401
-
-    from kiel.consuming.consumer_interface import Consumer  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.consuming.consumer_interface import Consumer
+lazy from kiel.type_aliases import TP
 
 
 @gen.coroutine
-def end_offsets(client, tps, since):
-    # type: (Consumer, Collection[TP], int) -> Any
+def end_offsets(client: Consumer, tps: Collection[TP], since: int) -> Any:
     """Return {tp: end offset or KielError}, without the partitions that may have no record from before `since`."""
     # Get the end offsets first, so that records written during the other lookup are not skipped.
     ends = yield offsets_at(client, tps, LATEST)

@@ -4,6 +4,7 @@ That includes the records after an offset that the group has only in ZooKeeper, 
 """
 
 import collections
+from typing import Any
 
 from tornado import gen
 
@@ -13,13 +14,9 @@ from kiel.consuming import new_partition_offsets, retriable_errors
 from kiel.coordination.partition_lists import PARTITIONS_PER_REQUEST, chunks, describe
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import EARLIEST
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Union  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets
+lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
@@ -47,14 +44,13 @@ _IGNORED = (
 
 
 @gen.coroutine
-def count(group, starts, doubt):
-    # type: (GroupContext, Dict[TP, int], Doubt) -> Any
+def count(group: GroupContext, starts: dict[TP, int], doubt: Doubt) -> Any:
     """Return {tp: how many records in `doubt` precede its start, or the KielError}. A count of 0 may be omitted."""
     tps = [tp for tp, offset in starts.items() if offset > 0]
     first = yield new_partition_offsets.offsets_at(group.client, tps, doubt.since)
     without_timestamps = [tp for tp in tps if first[tp] == EARLIEST]
     first.update((yield new_partition_offsets.offsets_at(group.client, without_timestamps, EARLIEST)))
-    counts = {}  # type: Dict[TP, Union[int, KielError]]
+    counts: dict[TP, int | KielError] = {}
     for tp, offset in first.items():
         if isinstance(offset, KielError):
             counts[tp] = offset
@@ -63,8 +59,7 @@ def count(group, starts, doubt):
     return counts
 
 
-def warn(group, counts, doubt):
-    # type: (GroupContext, Dict[TP, int], Doubt) -> None
+def warn(group: GroupContext, counts: dict[TP, int], doubt: Doubt) -> None:
     if counts:
         text = 'group %s: auto_offset_reset="latest" skips %d records in %s; %s. '
         text += "To read them, call seek() or reset the group's offsets"
@@ -72,8 +67,7 @@ def warn(group, counts, doubt):
 
 
 @gen.coroutine
-def report(group, starts, doubt):
-    # type: (GroupContext, Dict[TP, int], Doubt) -> Any
+def report(group: GroupContext, starts: dict[TP, int], doubt: Doubt) -> Any:
     """Count and warn for partitions that have already started. Their fetches report any non-retriable error."""
     attempt = 0
     while starts and not group.client.closing:
@@ -87,15 +81,13 @@ def report(group, starts, doubt):
         attempt += 1
 
 
-class IgnoredOffsets(object):
-    def __init__(self, group, zookeeper_offsets):
-        # type: (GroupContext, ZookeeperOffsets) -> None
+class IgnoredOffsets:
+    def __init__(self, group: GroupContext, zookeeper_offsets: ZookeeperOffsets) -> None:
         self._group = group
         self._zookeeper = zookeeper_offsets
-        self._pending = {}  # type: Dict[TP, int]  # start positions to compare; a task runs while there are any
+        self._pending: dict[TP, int] = {}  # start positions to compare; a task runs while there are any
 
-    def check(self, tp, start):
-        # type: (TP, int) -> None
+    def check(self, tp: TP, start: int) -> None:
         """Compare a partition's start position with its offset in ZooKeeper, in the background."""
         if tp in self._zookeeper.settled or not self._zookeeper.may_exist():
             return
@@ -105,11 +97,10 @@ class IgnoredOffsets(object):
             self._group.tasks.spawn(self._compare())
 
     @gen.coroutine
-    def _compare(self):
-        # type: () -> Any
+    def _compare(self) -> Any:
         yield gen.moment  # for the other partitions of the same lookup
-        gaps = {}  # type: Dict[TP, int]
-        ahead = {}  # type: Dict[TP, int]  # the offsets in ZooKeeper that follow the start position
+        gaps: dict[TP, int] = {}
+        ahead: dict[TP, int] = {}  # the offsets in ZooKeeper that follow the start position
         while self._pending:
             for tps in chunks(list(self._pending), PARTITIONS_PER_REQUEST):
                 stored = (yield self._zookeeper.fetch(tps)) or {}

@@ -4,6 +4,8 @@ A partition starts at its committed offset. Without one, the EarliestPolicy deci
 """
 
 import collections
+from collections.abc import Iterable, Iterator
+from typing import Any
 
 from tornado import gen
 
@@ -20,16 +22,12 @@ from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets
 from kiel.exc import KielError, NoOffsetsError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST, LATEST
+lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.offset_fetcher import Fetched
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterable, Iterator, List, Optional, Set, Union  # noqa: F401
-
-    from kiel.consuming.partition import PartitionReader  # noqa: F401
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets.offset_fetcher import Fetched  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
-
-    Tenures = Dict[TP, int]
+type Tenures = dict[TP, int]
 
 # The longest backoff between lookups, and the one after a non-retriable error
 RETRY_SECONDS = 1.0
@@ -39,14 +37,13 @@ _Choice = collections.namedtuple("_Choice", ("offset", "topic_id"))
 _UNCHOSEN = _Choice(None, None)
 
 
-class StartPositions(object):
+class StartPositions:
     """The only owner of a member's start positions, for ``consume()``, ``process()`` and transactions.
 
     Its state outlives assignments, and ends with a topic's subscription.
     """
 
-    def __init__(self, group):
-        # type: (GroupContext) -> None
+    def __init__(self, group: GroupContext) -> None:
         self._group = group
         self._consumer = group.client
         self._assignment = group.assignment
@@ -54,12 +51,11 @@ class StartPositions(object):
         self._zookeeper_offsets = ZookeeperOffsets(group)
         self._earliest = EarliestPolicy(group, self._zookeeper_offsets)
         self.latest = LatestStarts(group, self, self._zookeeper_offsets)
-        self._choices = {}  # type: Dict[TP, _Choice]  # for partitions that had no committed offset when last assigned
-        self._looking_up = set()  # type: Set[PartitionReader]
-        self._provisional = set()  # type: Set[TP]  # at the beginning until their topic is in use
+        self._choices: dict[TP, _Choice] = {}  # for partitions that had no committed offset when last assigned
+        self._looking_up: set[PartitionReader] = set()
+        self._provisional: set[TP] = set()  # at the beginning until their topic is in use
 
-    def forget_unused_topics(self):
-        # type: () -> None
+    def forget_unused_topics(self) -> None:
         """Discard the state of the topics that are neither subscribed nor assigned."""
         used = self._assignment.topics.union(self._group.subscription.topics)
         self.latest.retain(used)
@@ -69,8 +65,7 @@ class StartPositions(object):
 
     # -- choosing
 
-    def find(self, readers):
-        # type: (Iterable[PartitionReader]) -> None
+    def find(self, readers: Iterable[PartitionReader]) -> None:
         """Position those of these readers that have no position, in the background."""
         added = set(readers) - self._looking_up
         self._looking_up |= added
@@ -78,21 +73,19 @@ class StartPositions(object):
         finding.add_done_callback(lambda _: self._looking_up.difference_update(added))
         self._group.tasks.spawn(finding)
 
-    def unpositioned(self, tps, tenures):
-        # type: (Iterable[TP], Tenures) -> List[TP]
+    def unpositioned(self, tps: Iterable[TP], tenures: Tenures) -> list[TP]:
         """Return those of `tps` that need a position, and that this member has owned throughout `tenures`."""
         return [tp for tp in tps if self._offsets.stands(tp, tenures) and self._assignment.needs_position(tp)]
 
     @gen.coroutine
-    def _find(self, tenures):
-        # type: (Tenures) -> Any
+    def _find(self, tenures: Tenures) -> Any:
         tasks = self._group.tasks
         # The group begins to read all other topics with this assignment, unless a commit shows an earlier start.
         begun = set(self.latest.policy.group_starts)
         left = sort(tenures)
         attempt = 0
         while left and not self._consumer.closing:
-            failed = set()  # type: Set[TP]
+            failed: set[TP] = set()
             for some in chunks(self._in_order(left), PARTITIONS_PER_REQUEST):
                 if not self._consumer.closing:
                     yield self._attempt(self.unpositioned(some, tenures), tenures, begun, failed)
@@ -102,8 +95,7 @@ class StartPositions(object):
                 yield tasks.sleep_unless_closing(pause)
             attempt += 1
 
-    def _in_order(self, tps):
-        # type: (List[TP]) -> List[TP]
+    def _in_order(self, tps: list[TP]) -> list[TP]:
         """Put the topics in use first. Of the others, omit the partitions that have failed or have no leader."""
         used = []
         unused = []
@@ -116,8 +108,7 @@ class StartPositions(object):
         return used + unused
 
     @futures.delegating
-    def _attempt(self, tps, tenures, begun, failed):
-        # type: (List[TP], Tenures, Set[str], Set[TP]) -> Any
+    def _attempt(self, tps: list[TP], tenures: Tenures, begun: set[str], failed: set[TP]) -> Any:
         """Try once to position `tps`. Add those with a non-retriable error to `failed`."""
         if not tps:
             return
@@ -135,8 +126,7 @@ class StartPositions(object):
         else:
             yield self.latest.start(uncommitted, fetched, tenures, begun, failed)
 
-    def _resume(self, tps, fetched, tenures, failed):
-        # type: (List[TP], Fetched, Tenures, Set[TP]) -> Iterator[None]
+    def _resume(self, tps: list[TP], fetched: Fetched, tenures: Tenures, failed: set[TP]) -> Iterator[None]:
         """Start the partitions that have a committed offset, in short steps."""
         for tp in self.in_turn(tps, tenures):
             result = fetched[tp]
@@ -153,13 +143,11 @@ class StartPositions(object):
                 failed.add(tp)
             yield None
 
-    def in_turn(self, tps, tenures):
-        # type: (List[TP], Tenures) -> Iterator[TP]
+    def in_turn(self, tps: list[TP], tenures: Tenures) -> Iterator[TP]:
         """Like ``unpositioned``, but lazy: a rebalance or a seek can occur between two steps."""
         return (tp for tp in tps if self.unpositioned([tp], tenures))
 
-    def _start_provisionally(self, tps, tenures):
-        # type: (List[TP], Tenures) -> Iterator[None]
+    def _start_provisionally(self, tps: list[TP], tenures: Tenures) -> Iterator[None]:
         """Give the partitions of unused topics a position for ``lag()`` and readiness. Their first use replaces it.
 
         By then, retention may have moved the beginning. The real lookup can also cost a znode read per partition.
@@ -172,16 +160,16 @@ class StartPositions(object):
                 self._assignment.start_by(tp, EARLIEST)
             yield None
 
-    def _require_seek(self, tps):
-        # type: (List[TP]) -> None
+    def _require_seek(self, tps: list[TP]) -> None:
         for topic, partitions in by_topic(tps).items():
             text = '%s%r: group %s has no committed offset and auto_offset_reset is "none"; call seek()'
             error = NoOffsetsError(text % (topic, partitions, self._group.name))
             for partition in partitions:
                 self._assignment.fail((topic, partition), error)
 
-    def apply(self, tps, found, tenures, failed):
-        # type: (List[TP], Dict[TP, Union[int, KielError]], Tenures, Set[TP]) -> Iterator[Optional[List[TP]]]
+    def apply(
+        self, tps: list[TP], found: dict[TP, int | KielError], tenures: Tenures, failed: set[TP]
+    ) -> Iterator[list[TP] | None]:
         """Apply a lookup's results in short steps. The result lists the partitions that now have a position."""
         started = []
         for tp in self.in_turn(tps, tenures):
@@ -199,20 +187,17 @@ class StartPositions(object):
             yield None
         yield started
 
-    def _start_at(self, tp, offset):
-        # type: (TP, int) -> None
+    def _start_at(self, tp: TP, offset: int) -> None:
         self._assignment.start_at(tp, offset)
         self._assignment.started(tp, offset, LATEST)
 
-    def return_to(self, tp, offset):
-        # type: (TP, int) -> None
+    def return_to(self, tp: TP, offset: int) -> None:
         """Start a partition that this member has owned before. ``chosen`` still returns its first start."""
         choice = self._choices[tp]
         self._start_at(tp, offset)
         self._choices[tp] = choice
 
-    def revoking(self, tps):
-        # type: (Iterable[TP]) -> None
+    def revoking(self, tps: Iterable[TP]) -> None:
         """These partitions are about to be revoked or lost. Keep the starts of those without a commit."""
         for tp in tps:
             reader = self._assignment.reader(tp)
@@ -227,15 +212,13 @@ class StartPositions(object):
 
     # -- topics that come into use
 
-    def use(self, tps):
-        # type: (List[TP]) -> None
+    def use(self, tps: list[TP]) -> None:
         """Commit and report the starts that were found before these partitions' topics were in use."""
         self._replace_provisional(self._provisional.intersection(tps))
         self.store(tps)
         self.latest.report(tps)
 
-    def _replace_provisional(self, tps):
-        # type: (Set[TP]) -> None
+    def _replace_provisional(self, tps: set[TP]) -> None:
         self._provisional -= tps
         # The first use may have been a seek, which acknowledges its offset.
         acknowledged = self._assignment.batches.acknowledged
@@ -246,8 +229,7 @@ class StartPositions(object):
         if restarted:
             self._group.tasks.spawn(self._find(self._offsets.tenures(restarted)))
 
-    def store(self, tps):
-        # type: (Iterable[TP]) -> None
+    def store(self, tps: Iterable[TP]) -> None:
         """Commit the starts of these assigned partitions, as far as they are known and not committed."""
         for tp in tps:
             offset = self.chosen(tp)
@@ -259,8 +241,7 @@ class StartPositions(object):
 
     # -- storing
 
-    def started(self, tp, offset, timestamp):
-        # type: (TP, int, Optional[int]) -> None
+    def started(self, tp: TP, offset: int, timestamp: int | None) -> None:
         """A lookup of `timestamp` has moved a partition to `offset`. `timestamp` is None for an out-of-range reset."""
         # The application may have committed during the first lookup, and the start must not replace that offset.
         is_first = timestamp is not None and tp in self._choices and self._choices[tp].offset is None
@@ -271,23 +252,20 @@ class StartPositions(object):
         if self._group.used.stores_start(tp[0]) and not is_superseded:
             self._commit_start(tp, offset, timestamp)
 
-    def _commit_start(self, tp, offset, timestamp):
-        # type: (TP, int, Optional[int]) -> None
+    def _commit_start(self, tp: TP, offset: int, timestamp: int | None) -> None:
         is_first = tp in self._choices and not self._offsets.has_committed(tp)
         if is_first and timestamp is not None and self._consumer.auto_offset_reset != "earliest":
             self.latest.ignored_offsets.check(tp, offset)
         self._offsets.commit_start(tp, offset, is_first, is_reset=timestamp is None)
 
-    def chosen(self, tp):
-        # type: (TP) -> Optional[int]
+    def chosen(self, tp: TP) -> int | None:
         """Return the offset at which this member started a partition that had no committed offset, or None."""
         choice = self._choices.get(tp)
         if choice is None or choice.topic_id not in (None, self._consumer.cluster.topic_ids.get(tp[0])):
             return None
         return choice.offset
 
-    def tagged(self, topic, metadata, max_characters):
-        # type: (str, str, float) -> str
+    def tagged(self, topic: str, metadata: str, max_characters: float) -> str:
         """Return kiel's own commit metadata with the topic's GroupStart and the member's tag, as far as they fit."""
         start = self.latest.policy.group_starts.get(topic)
         if self._consumer.auto_offset_reset == "earliest" and topic in self._assignment.topics:

@@ -4,6 +4,9 @@ A member with "earliest" resumes at these offsets.
 """
 
 import collections
+from collections import Counter
+from collections.abc import Collection, Mapping
+from typing import Any
 
 from tornado import gen, locks
 
@@ -18,13 +21,9 @@ from kiel.protocol.describe_quorum import DescribeQuorumRequest
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from kiel.protocol.share_fetch import ShareFetchRequest
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Collection, Counter, Dict, List, Mapping, Set, Tuple, Union  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.protocol.offset_fetch import OffsetFetchResponse  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.protocol.offset_fetch import OffsetFetchResponse
+lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
@@ -48,35 +47,30 @@ _UNREADABLE = (
 )
 
 
-def can_store_offsets_in_zookeeper(versions):
-    # type: (Mapping[int, Tuple[int, int]]) -> bool
+def can_store_offsets_in_zookeeper(versions: Mapping[int, tuple[int, int]]) -> bool:
     """Whether a broker with these API versions may run in ZooKeeper mode."""
     # KRaft brokers before Kafka 4.0 and the embedded cluster advertise version 0, but have no ZooKeeper.
     is_kraft = DescribeQuorumRequest.key in versions or ShareFetchRequest.key in versions
     return not is_kraft and 0 in versions.get(OffsetFetchRequest.key, ())
 
 
-class ZookeeperOffsets(object):
-    def __init__(self, group):
-        # type: (GroupContext) -> None
+class ZookeeperOffsets:
+    def __init__(self, group: GroupContext) -> None:
         self._group = group
         self._cluster = group.client.cluster
-        self._failures = collections.Counter()  # type: Counter[TP]  # failed attempts of inherit()
-        self.settled = set()  # type: Set[TP]  # their znodes no longer matter
+        self._failures: Counter[TP] = collections.Counter()  # failed attempts of inherit()
+        self.settled: set[TP] = set()  # their znodes no longer matter
         self._lock = locks.Lock()  # each request closes the connection
 
-    def note_commit(self, tp):
-        # type: (TP) -> None
+    def note_commit(self, tp: TP) -> None:
         """The partition has an offset in Kafka. If the topic's deletion removes it, any znode is older still."""
         self.settled.add(tp)
 
-    def retain(self, topics):
-        # type: (Collection[str]) -> None
+    def retain(self, topics: Collection[str]) -> None:
         """Discard the state of all other topics."""
         self.settled = {tp for tp in self.settled if tp[0] in topics}
 
-    def may_exist(self):
-        # type: () -> bool
+    def may_exist(self) -> bool:
         if self._group.offsets.are_in_zookeeper:
             return False
         connection = self._cluster.metadata_source
@@ -86,11 +80,10 @@ class ZookeeperOffsets(object):
         return kraft_migration.is_zookeeper_mode(connection)
 
     @gen.coroutine
-    def inherit(self, tps):
-        # type: (List[TP]) -> Any
+    def inherit(self, tps: list[TP]) -> Any:
         """Return {tp: its offset in ZooKeeper, else EARLIEST; or a KielError}. The caller retries the omitted ones."""
         unknown = [tp for tp in tps if tp not in self.settled] if tps and self.may_exist() else []
-        found = dict.fromkeys(set(tps).difference(unknown), EARLIEST)  # type: Dict[TP, Union[int, KielError]]
+        found: dict[TP, int | KielError] = dict.fromkeys(set(tps).difference(unknown), EARLIEST)
         if not unknown:
             return found
         stored = yield self.fetch(unknown)
@@ -107,8 +100,7 @@ class ZookeeperOffsets(object):
             log.warning(_INHERITED, self._group.name, describe(inherited))
         return found
 
-    def _exhausted(self, tps):
-        # type: (List[TP]) -> List[TP]
+    def _exhausted(self, tps: list[TP]) -> list[TP]:
         """Count a failed attempt, and return the partitions that get no other."""
         if self._group.client.closing:
             return []
@@ -123,8 +115,7 @@ class ZookeeperOffsets(object):
     # -- requests
 
     @gen.coroutine
-    def without_recreated_topics(self, stored):
-        # type: (Dict[TP, int]) -> Any
+    def without_recreated_topics(self, stored: dict[TP, int]) -> Any:
         """Omit the topics with an offset beyond the end of its log. Deleting a topic leaves its znodes behind.
 
         If a partition's end offset is unavailable, the KielError replaces its offset.
@@ -135,8 +126,7 @@ class ZookeeperOffsets(object):
         return {tp: failed.get(tp, offset) for tp, offset in stored.items() if tp[0] not in recreated}
 
     @gen.coroutine
-    def fetch(self, tps):
-        # type: (List[TP]) -> Any
+    def fetch(self, tps: list[TP]) -> Any:
         """Return {tp: offset in ZooKeeper}, or None after a failure. Any broker can read them."""
         topics = [OffsetFetchRequestTopic(name=name, partition_indexes=each) for name, each in by_topic(tps).items()]
         request = OffsetFetchRequest(group_id=self._group.name, topics=topics)
@@ -156,8 +146,7 @@ class ZookeeperOffsets(object):
                     self._cluster.disconnect(broker_id, LANE)
 
 
-def _offsets(response):
-    # type: (OffsetFetchResponse) -> Dict[TP, int]
+def _offsets(response: OffsetFetchResponse) -> dict[TP, int]:
     """ZooKeeper stores no commit metadata. A server that returns some has answered with an ordinary commit."""
     for topic in response.topics:
         for each in topic.partitions:

@@ -4,14 +4,12 @@ A transaction within one call of a handler covers that call's input. Any other c
 also covers a running ``batch=True`` call, whose handler may be waiting for a worker, if there is no other candidate.
 """
 
+from collections.abc import Collection
+
 from kiel.exc import KielError, UsageError
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Collection, List, Optional, Set  # noqa: F401
-
-    from kiel.consuming.assignment import Assignment  # noqa: F401
-    from kiel.consuming.consumer_interface import LoopBatch  # noqa: F401
-    from kiel.consuming.delivered_offsets import TransactionOwner  # noqa: F401
+lazy from kiel.consuming.assignment import Assignment
+lazy from kiel.consuming.consumer_interface import LoopBatch
+lazy from kiel.consuming.delivered_offsets import TransactionOwner
 
 AFTER_COMMIT = (
     "the batch handler of topic %s began a second transaction in one call. The first one committed the whole batch, "
@@ -19,33 +17,28 @@ AFTER_COMMIT = (
 )
 
 
-class LoopInput(object):
+class LoopInput:
     """:param owner: the code that began the transaction, or None if that was kiel"""
 
-    def __init__(self, assignment, owner):
-        # type: (Assignment, Optional[TransactionOwner]) -> None
+    def __init__(self, assignment: Assignment, owner: TransactionOwner | None) -> None:
         self._assignment = assignment
         self._owner = owner
         self._call = None if owner is None else owner.call
 
     @property
-    def _own_batch(self):
-        # type: () -> Optional[LoopBatch]
+    def _own_batch(self) -> LoopBatch | None:
         """The batch of the call that began the transaction, unless that has ended or belongs to another consumer."""
         batch = None if self._call is None else self._call.batch
         return batch if batch is not None and batch.assignment is self._assignment else None
 
     @property
-    def _consumed_by_handler(self):
-        # type: () -> Set[Optional[str]]
+    def _consumed_by_handler(self) -> set[str | None]:
         return set() if self._call is None else self._call.topics
 
-    def _batches(self, topics):
-        # type: (Collection[str]) -> List[LoopBatch]
+    def _batches(self, topics: Collection[str]) -> list[LoopBatch]:
         return [loop.batch for topic, loop in self._assignment.loops.items() if topic in topics]
 
-    def foreign(self, topics):
-        # type: (Collection[str]) -> Set[str]
+    def foreign(self, topics: Collection[str]) -> set[str]:
         """Return those of `topics` that the transaction leaves to others."""
         loops = set(self._assignment.loops)
         own = self._own_batch
@@ -55,8 +48,7 @@ class LoopInput(object):
         others = loops if None in consumed else loops | set(topics).difference(consumed)
         return others - {own.topic} if own.is_running else others
 
-    def _has_other_input(self):
-        # type: () -> bool
+    def _has_other_input(self) -> bool:
         """Whether the owner consumes another topic for this transaction, and so is no worker of a loop."""
         if self._owner is None:
             return False
@@ -67,8 +59,7 @@ class LoopInput(object):
             delivered.update(topic for topic, _ in taken.gone.union(taken.first))
         return bool(assignment.batches.uncommitted.owners.input_of(self._owner, delivered).difference(assignment.loops))
 
-    def check_unambiguous(self, group_name, topics):
-        # type: (str, Collection[str]) -> None
+    def check_unambiguous(self, group_name: str, topics: Collection[str]) -> None:
         """Raise if the transaction would commit a running batch that may not be its input."""
         if self._own_batch is not None:
             return
@@ -82,8 +73,7 @@ class LoopInput(object):
                 % (group_name, ", ".join(sorted(candidates)))
             )
 
-    def warn_if_repeated(self, topics):
-        # type: (Collection[str]) -> None
+    def warn_if_repeated(self, topics: Collection[str]) -> None:
         """Only a call's first transaction can commit its input."""
         own = self._own_batch
         if self._call is None or own is None or own.topic not in topics:
@@ -93,25 +83,21 @@ class LoopInput(object):
         if own.is_one_call and own.acknowledgements.has_committed_call:
             self._assignment.overrides.warn_once(AFTER_COMMIT % own.topic)
 
-    def committed(self):
-        # type: () -> None
+    def committed(self) -> None:
         if self._call is not None and self._call.has_aborted:
             self._call.has_committed_after_abort = True
 
-    def aborted(self, topics):
-        # type: (Collection[str]) -> None
+    def aborted(self, topics: Collection[str]) -> None:
         own = self._own_batch
         if self._call is not None and own is not None and own.topic in topics:
             self._call.has_aborted = True
 
-    def acknowledge_finished(self, topics):
-        # type: (Collection[str]) -> None
+    def acknowledge_finished(self, topics: Collection[str]) -> None:
         """An abort must not redeliver the records that were finished before the transaction began."""
         for batch in self._batches(topics):
             batch.acknowledgements.acknowledge_finished()
 
-    def acknowledge(self, topics):
-        # type: (Collection[str]) -> None
+    def acknowledge(self, topics: Collection[str]) -> None:
         """Acknowledge the transaction's input, so that it commits those offsets."""
         own = self._own_batch
         if own is not None and not own.is_running and not self._consumed_by_handler:

@@ -1,22 +1,20 @@
 """A consumer's part in a transaction: its offsets commit with the transaction, or its records are redelivered."""
 
+from collections.abc import Collection
+
 from kiel.coordination.transactions.loop_input import LoopInput
 from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UnknownTopicError, UsageError
 from kiel.groups import verdict
 from kiel.producing.transaction_requests import GroupMetadata
 from kiel.stored_errors import reset_traceback
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Collection, Dict, Optional, Set, Union  # noqa: F401
-
-    from kiel.consuming.delivered_offsets import DeliveredOffsets, TransactionOwner  # noqa: F401
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.offsets import CommitGeneration  # noqa: F401
-    from kiel.coordination.offsets.commits import Committed  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.consuming.delivered_offsets import DeliveredOffsets, TransactionOwner
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets import CommitGeneration
+lazy from kiel.coordination.offsets.commits import Committed
+lazy from kiel.type_aliases import TP
 
 
-class TransactionInput(object):
+class TransactionInput:
     """The consumed input of one transaction.
 
     ``sent`` is {(topic, partition): offset} already added to the transaction. Without ``begin``, the transaction
@@ -26,42 +24,39 @@ class TransactionInput(object):
     :param needed: additional partitions that the consumer must own when the offsets are committed
     """
 
-    def __init__(self, group, needed=()):
-        # type: (GroupContext, Collection[TP]) -> None
+    def __init__(self, group: GroupContext, needed: Collection[TP] = ()) -> None:
         self.group_name = group.name
         self._group = group
         self._consumer = group.client
         self._assignment = group.assignment
-        self.sent = {}  # type: Dict[TP, int]
+        self.sent: dict[TP, int] = {}
         self._needed = needed
-        self._commits = {}  # type: Dict[TP, Committed]  # those of the latest TxnOffsetCommit
-        self._accepted = {}  # type: Dict[TP, Committed]  # those of the earlier ones
+        self._commits: dict[TP, Committed] = {}  # those of the latest TxnOffsetCommit
+        self._accepted: dict[TP, Committed] = {}  # those of the earlier ones
         self._has_default_metadata = False
-        self._offered = set()  # type: Set[TP]  # the partitions of every attempt, even a failed one
+        self._offered: set[TP] = set()  # the partitions of every attempt, even a failed one
         self._number = 0
-        self._tenures = {}  # type: Dict[TP, int]
-        self._topic_ids = {}  # type: Dict[str, bytes]  # as of each topic's latest offsets in this transaction
-        self._generation = None  # type: Optional[CommitGeneration]
-        self._required = set()  # type: Set[TP]
-        self._taken = None  # type: Optional[DeliveredOffsets]
-        self._owner = None  # type: Optional[TransactionOwner]
+        self._tenures: dict[TP, int] = {}
+        self._topic_ids: dict[str, bytes] = {}  # as of each topic's latest offsets in this transaction
+        self._generation: CommitGeneration | None = None
+        self._required: set[TP] = set()
+        self._taken: DeliveredOffsets | None = None
+        self._owner: TransactionOwner | None = None
         self._loops = LoopInput(self._assignment, None)
-        self._topics = None  # type: Optional[Collection[str]]
-        self._is_late = False  # type: bool
-        self._rewound = set()  # type: Set[str]
+        self._topics: Collection[str] | None = None
+        self._is_late: bool = False
+        self._rewound: set[str] = set()
         # The topics whose batches the transaction has claimed; no more are added once it is sealed
-        self._claimed = set()  # type: Set[str]
+        self._claimed: set[str] = set()
         self._is_sealed = False
 
-    def limit(self, owner, topics):
-        # type: (Optional[TransactionOwner], Optional[Collection[str]]) -> None
+    def limit(self, owner: TransactionOwner | None, topics: Collection[str] | None) -> None:
         """Cover only `topics` or, if that is None, all topics except those that other tasks than `owner` consume."""
         self._owner = owner
         self._loops = LoopInput(self._assignment, owner)
         self._topics = topics
 
-    def _covered(self, topics):
-        # type: (Collection[str]) -> Set[str]
+    def _covered(self, topics: Collection[str]) -> set[str]:
         if self._topics is not None:
             return set(topics).intersection(self._topics)
         foreign = set() if self._owner is None else self._assignment.batches.uncommitted.owners.foreign(self._owner)
@@ -69,22 +64,19 @@ class TransactionInput(object):
         foreign = foreign.difference(self._assignment.loops) | self._loops.foreign(topics)
         return set(topics) - (foreign - self._claimed)
 
-    def _claim(self):
-        # type: () -> None
+    def _claim(self) -> None:
         if self._taken is not None and not self._is_sealed:
             delivered = {topic for topic, _ in self._taken.gone.union(self._taken.first)}
             self._claimed |= self._covered(delivered.union(self._assignment.batches.open))
 
-    def seal(self):
-        # type: () -> None
+    def seal(self) -> None:
         """The transaction is ending: batches delivered from now on belong to the next one."""
         if self._taken is not None and not self._is_sealed:
             self._claim()
             self._is_sealed = True
             self._assignment.batches.seal_transaction()
 
-    def committer(self):
-        # type: () -> GroupMetadata
+    def committer(self) -> GroupMetadata:
         """Return this member's current identity for TxnOffsetCommit. The caller retries after a DeadlineError."""
         if self._consumer.cluster.stopped:
             raise ClosedError("the consumer was closed")
@@ -105,8 +97,7 @@ class TransactionInput(object):
         is_manual = self._group.manual_partitions is not None
         return GroupMetadata(generation.number, member.member_id, member.instance_id, self._topic_ids, is_manual)
 
-    def begin(self, is_late=False):
-        # type: (bool) -> None
+    def begin(self, is_late: bool = False) -> None:
         """Include unacknowledged batches and all later deliveries in the transaction.
 
         `is_late`: the transaction began earlier, so it may include any delivered, uncommitted record.
@@ -132,8 +123,7 @@ class TransactionInput(object):
         if not is_late:
             self._warn_if_ambiguous({topic for topic, _ in self._taken.first})
 
-    def _warn_if_ambiguous(self, topics):
-        # type: (Set[str]) -> None
+    def _warn_if_ambiguous(self, topics: set[str]) -> None:
         owners = self._assignment.batches.uncommitted.owners
         if len(topics) < 2 or self._topics is not None or self._owner is None:
             return
@@ -146,8 +136,7 @@ class TransactionInput(object):
                 ", ".join(sorted(covered)),
             )
 
-    def offsets(self):
-        # type: () -> Dict[TP, int]
+    def offsets(self) -> dict[TP, int]:
         """Acknowledge the claimed batches and return the acknowledged, uncommitted offsets."""
         self._claim()
         if self._taken is not None:
@@ -165,8 +154,7 @@ class TransactionInput(object):
             topics = self._covered(topics).union(self._assignment.loops)
         return {tp: offset for tp, offset in pending.items() if tp[0] in topics and self.sent.get(tp) != offset}
 
-    def _check_unambiguous(self):
-        # type: () -> None
+    def _check_unambiguous(self) -> None:
         if self._topics is not None:
             return
         try:
@@ -177,8 +165,7 @@ class TransactionInput(object):
             self._assignment.batches.refuse_commit(self._claimed)
             raise
 
-    def checked(self, offsets):
-        # type: (Dict[TP, int]) -> Dict[TP, int]
+    def checked(self, offsets: dict[TP, int]) -> dict[TP, int]:
         """Return `offsets`, or raise if their records were revoked, rewound or deleted with their topic."""
         self._check_valid(self._assignment.batches.revoked.intersection(offsets))
         self._group.check_incarnations(offsets)
@@ -186,8 +173,7 @@ class TransactionInput(object):
             self._group.use_topic(topic)
         return offsets
 
-    def _check_valid(self, gone):
-        # type: (Set[TP]) -> None
+    def _check_valid(self, gone: set[TP]) -> None:
         """Raise if there are partitions whose records were delivered, and then revoked or rewound."""
         rewound = self._rewound.union(self._assignment.batches.uncommitted.rewound).intersection(
             topic for topic, _ in gone
@@ -200,8 +186,7 @@ class TransactionInput(object):
         if gone:
             raise CommitFailedError(self._group.name, gone)
 
-    def prepare_commit(self, offsets, metadata):
-        # type: (Dict[TP, int], Union[str, Dict[TP, str], None]) -> Dict[TP, Committed]
+    def prepare_commit(self, offsets: dict[TP, int], metadata: str | dict[TP, str] | None) -> dict[TP, Committed]:
         """Return {tp: Committed} to send. `metadata` is a string or {tp: string}."""
         self._required = set(offsets).union(self._needed)
         self._tenures = self._group.offsets.tenures(self._required)
@@ -213,19 +198,17 @@ class TransactionInput(object):
         self._offered.update(offsets)
         return self._commits
 
-    def refused(self, error):
-        # type: (Exception) -> None
+    def refused(self, error: Exception) -> None:
         """The coordinator has rejected the offsets, which may affect the membership."""
         self._group.offsets.notify_member(self._group.member.coordinator_id, self._generation, [error])
 
-    def may_retry(self, error):
-        # type: (Exception) -> bool
+    def may_retry(self, error: Exception) -> bool:
         """Whether the commit can succeed without the start tag, or with a newer member epoch. If so, prepare that.
 
         A retry is safe because ``committer`` checks that the member has owned the partitions throughout.
         """
         if getattr(error, "name", None) == "OFFSET_METADATA_TOO_LARGE" and self._has_default_metadata:
-            shorter = self._group.offsets.without_start_tags(self._commits)  # type: Dict[TP, Committed]
+            shorter: dict[TP, Committed] = self._group.offsets.without_start_tags(self._commits)
             is_changed = shorter != self._commits
             # Each attempt builds its request from this dict.
             self._commits.update(shorter)
@@ -238,8 +221,7 @@ class TransactionInput(object):
             self.refused(error)
         return is_stale
 
-    def committed(self):
-        # type: () -> None
+    def committed(self) -> None:
         """The transaction is committed."""
         self._loops.committed()
         ids = self._consumer.cluster.current_ids
@@ -255,8 +237,7 @@ class TransactionInput(object):
             self._assignment.skip_committed(tp, offsets[tp])
         self._end()
 
-    def _is_sought_before(self, tp, offset):
-        # type: (TP, int) -> bool
+    def _is_sought_before(self, tp: TP, offset: int) -> bool:
         """Whether the partition's latest acknowledgement is a seek, and its position is before `offset`."""
         sought = self._assignment.sought.get(tp)
         if sought is None or sought != self._assignment.batches.acknowledged.get(tp[0], {}).get(tp[1]):
@@ -264,8 +245,7 @@ class TransactionInput(object):
         position = self._assignment.assigned_reader(tp).position
         return position is not None and position < offset
 
-    def give_back(self):
-        # type: () -> None
+    def give_back(self) -> None:
         """The transaction never began: redeliver the batches that it would have covered."""
         if not self._consumer.closing:
             covered = self._covered(self._assignment.batches.open)
@@ -274,15 +254,13 @@ class TransactionInput(object):
                 self._consumer.give_back(topic)
             self._loops.aborted(covered)
 
-    def rewind_input(self):
-        # type: () -> None
+    def rewind_input(self) -> None:
         """The transaction aborted: redeliver its records."""
         for tp, offset in self._end_uncommitted().items():
             self._assignment.rewind(tp, offset)
         self._loops.aborted(self._claimed)
 
-    def seek_to_committed(self):
-        # type: () -> None
+    def seek_to_committed(self) -> None:
         """The transaction's outcome is unknown: resume at the group's committed offsets."""
         first = self._end_uncommitted()
         sent = {}
@@ -297,8 +275,7 @@ class TransactionInput(object):
             for tp in first:
                 self._assignment.batches.rewind(tp, 0)
 
-    def _end_uncommitted(self):
-        # type: () -> Dict[TP, int]
+    def _end_uncommitted(self) -> dict[TP, int]:
         """Return the offsets to rewind to, and invalidate the batches that were read beyond them."""
         taken = self._end()
         assignment = self._assignment
@@ -314,8 +291,7 @@ class TransactionInput(object):
         assignment.batches.aborted([tp for tp in first if tp[0] in taken.delivered], covered)
         return assignment.rewind_offsets(first)
 
-    def _end(self):
-        # type: () -> Optional[DeliveredOffsets]
+    def _end(self) -> DeliveredOffsets | None:
         self.seal()
         self._group.offsets.end_transaction(self._offered)
         self._offered = set()

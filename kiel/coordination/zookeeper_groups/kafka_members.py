@@ -1,5 +1,7 @@
 """Waits until a ZooKeeper group's id has no members in Kafka, which rejects everyone else's commits while it has."""
 
+from typing import Any
+
 from tornado import gen
 
 from kiel import escaping
@@ -11,12 +13,8 @@ from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest
 from kiel.protocol.describe_groups import DescribeGroupsRequest
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.protocol.schema import Request  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.protocol.schema import Request
 
 log = escaping.logger(__name__)
 
@@ -30,8 +28,7 @@ _NO_SUCH_GROUP = "GROUP_ID_NOT_FOUND", "UNSUPPORTED_VERSION"
 
 
 @gen.coroutine
-def until_gone(group):
-    # type: (GroupContext) -> Any
+def until_gone(group: GroupContext) -> Any:
     """Return when the members have left, or the consumer is closing. A trial commit could move their offsets back."""
     log_once = LogOnce(log)
     while True:
@@ -57,8 +54,7 @@ def until_gone(group):
 
 
 @gen.coroutine
-def _state(group, broker_id, request):
-    # type: (GroupContext, int, Request) -> Any
+def _state(group: GroupContext, broker_id: int, request: Request) -> Any:
     """Return the group's state, which is DEAD if this request does not know the group.
 
     This bypasses the response handlers, because a subclass may have one for its own DescribeGroups requests.

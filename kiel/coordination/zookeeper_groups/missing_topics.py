@@ -1,22 +1,19 @@
 """Looks for the topics that a GroupedConsumer without `topics` requests by name, and that the cluster does not list."""
 
+from typing import Any
+
 from tornado import gen
 
 from kiel.coordination.subscription import MISSING_SECONDS
 from kiel.protocol.metadata import CAN_FORBID_CREATION, MetadataRequest
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
 
 # Before Kafka 0.11, a request that names a topic may create it. kiel lists all topics instead, which costs more.
 LISTING_SECONDS = 5.0
 
 
 @gen.coroutine
-def watch(group):
-    # type: (GroupContext) -> Any
+def watch(group: GroupContext) -> Any:
     """Refresh the metadata as soon as one of those topics exists, until the consumer closes."""
     cluster = group.client.cluster
     seconds = MISSING_SECONDS

@@ -4,12 +4,10 @@ The state machines in ``groups/`` keep their own poll deadline. They have no tim
 some states of a broker's group protocol.
 """
 
+from collections.abc import Callable
+
 from kiel import clock, escaping
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Optional  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
 
 log = escaping.logger(__name__)
 
@@ -17,7 +15,7 @@ log = escaping.logger(__name__)
 WARNING_SECONDS = 300.0
 
 
-class PollTimer(object):
+class PollTimer:
     """Runs while a subscribed application is not waiting for records, as the GroupContext's Polling reports it.
 
     Polls do not move the alarm. When it rings, it reads how long the application has been absent.
@@ -26,8 +24,7 @@ class PollTimer(object):
     :param on_change: called when ``is_overdue`` has changed
     """
 
-    def __init__(self, group, interval_ms, on_change):
-        # type: (GroupContext, Optional[float], Callable[[], None]) -> None
+    def __init__(self, group: GroupContext, interval_ms: float | None, on_change: Callable[[], None]) -> None:
         self._group = group
         self._is_enforced = interval_ms is not None
         self.seconds = WARNING_SECONDS if interval_ms is None else interval_ms / 1000.0
@@ -36,20 +33,17 @@ class PollTimer(object):
         self.is_overdue = False
 
     @property
-    def has_left(self):
-        # type: () -> bool
+    def has_left(self) -> bool:
         """Whether the member must do without partitions until the application's next call."""
         return self.is_overdue and self._is_enforced
 
-    def polled(self):
-        # type: () -> None
+    def polled(self) -> None:
         if self.is_overdue:
             self.is_overdue = False
             self.follow_subscription()
             self._on_change()
 
-    def follow_subscription(self):
-        # type: () -> None
+    def follow_subscription(self) -> None:
         """Start timing a consumer that has subscribed. One without a subscription need not poll."""
         if self._group.subscription.is_empty:
             self._alarm.set(None)
@@ -58,12 +52,10 @@ class PollTimer(object):
         elif not (self.is_overdue or self._alarm.is_set or self._group.client.closing):
             self._alarm.set_in(self.seconds)
 
-    def stop(self):
-        # type: () -> None
+    def stop(self) -> None:
         self._alarm.stop()
 
-    def _expire(self):
-        # type: () -> None
+    def _expire(self) -> None:
         if self._group.subscription.is_empty or self._group.client.closing:
             return
         remaining = self.seconds - self._group.polling.absent_seconds

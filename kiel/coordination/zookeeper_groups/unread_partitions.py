@@ -1,6 +1,7 @@
 """Finds and reports the partitions of a ZooKeeper group that nobody is reading."""
 
 import collections
+from typing import Any
 
 from kazoo.exceptions import KazooException
 from tornado import gen
@@ -8,14 +9,10 @@ from tornado import gen
 from kiel import clock, escaping
 from kiel.groups.protocol import by_topic
 from kiel.log_once import LogOnce
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Deque, Dict, FrozenSet, List, Set  # noqa: F401
-
-    from kiel.coordination.group_context import GroupContext  # noqa: F401
-    from kiel.coordination.zookeeper_groups.zookeeper_member import ZookeeperMember  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
-    from kiel.zookeeper.allocator import PartitionAllocator  # noqa: F401
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.zookeeper_groups.zookeeper_member import ZookeeperMember
+lazy from kiel.type_aliases import TP
+lazy from kiel.zookeeper.allocator import PartitionAllocator
 
 log = escaping.logger(__name__)
 
@@ -51,13 +48,12 @@ TOPIC_NOT_POLLED = "owned by this member, whose application has stopped calling 
 NOT_FOUND = "group %s: topic %s was not found; check its name and ACLs. Waiting for it to be created"
 
 
-def claim_seconds(session_seconds):
-    # type: (float) -> float
+def claim_seconds(session_seconds: float) -> float:
     """Return how long a partition may lack an owner. A killed member keeps its assignment until its session expires."""
     return max(session_seconds, 2 * CHECK_SECONDS)
 
 
-class UnreadPartitions(object):
+class UnreadPartitions:
     """Compares the owner znodes of the topics in use with the assignment, and the member's topics with its calls.
 
     ``causes`` is {partition: likely cause}, and ``own_causes`` is the same for the partitions that this member owns.
@@ -66,24 +62,24 @@ class UnreadPartitions(object):
     :param poll_seconds: the longest expected time between two calls for a topic
     """
 
-    def __init__(self, group, allocator, member, poll_seconds):
-        # type: (GroupContext, PartitionAllocator, ZookeeperMember, float) -> None
+    def __init__(
+        self, group: GroupContext, allocator: PartitionAllocator, member: ZookeeperMember, poll_seconds: float
+    ) -> None:
         self._group = group
         self._allocator = allocator
         self._member = member
         self._poll_seconds = poll_seconds
-        self._turns = collections.deque()  # type: Deque[str]
+        self._turns: collections.deque[str] = collections.deque()
         # When each partition was first seen without an owner, or with its previous one
-        self._unowned_since = {}  # type: Dict[TP, float]
-        self._awaited_since = {}  # type: Dict[TP, float]
-        self._unused_since = {}  # type: Dict[str, float]  # for the topics that only other members read
+        self._unowned_since: dict[TP, float] = {}
+        self._awaited_since: dict[TP, float] = {}
+        self._unused_since: dict[str, float] = {}  # for the topics that only other members read
         self._missing_log = LogOnce(log)
-        self.causes = {}  # type: Dict[TP, str]
-        self.own_causes = {}  # type: Dict[TP, str]
+        self.causes: dict[TP, str] = {}
+        self.own_causes: dict[TP, str] = {}
 
     @gen.coroutine
-    def run(self):
-        # type: () -> Any
+    def run(self) -> Any:
         """Check until the consumer closes."""
         while True:
             yield self._group.tasks.sleep_unless_closing(CHECK_SECONDS)
@@ -99,13 +95,12 @@ class UnreadPartitions(object):
                 self._note(set(), frozenset())
 
     @gen.coroutine
-    def _check(self):
-        # type: () -> Any
+    def _check(self) -> Any:
         if self._allocator.link.session.state != "connected":
             self._note(set(), frozenset())
             return
-        unowned = set()  # type: Set[TP]
-        missing = set()  # type: Set[TP]
+        unowned: set[TP] = set()
+        missing: set[TP] = set()
         for topic in self._next_topics():
             # The response may lack a partition that this member claims after sending the request.
             own = self._member.owned_among({(topic, number) for number in self._allocator.shared.get(topic, ())})
@@ -119,13 +114,11 @@ class UnreadPartitions(object):
         awaited = frozenset(tp for tp in self._member.awaited() if self._group.used.includes(tp[0]))
         self._note(unowned - missing, awaited)
 
-    def _check_missing(self):
-        # type: () -> None
+    def _check_missing(self) -> None:
         for topic in self._group.used.missing():
             self._missing_log.warning(NOT_FOUND, self._group.name, topic, key=topic)
 
-    def _next_topics(self):
-        # type: () -> List[str]
+    def _next_topics(self) -> list[str]:
         """Return the topics whose turn it is, and those that had an unowned partition at the last check."""
         subscribed = [topic for topic in self._group.subscription.topics if self._group.used.includes(topic)]
         if not self._turns:
@@ -135,8 +128,7 @@ class UnreadPartitions(object):
             topics.add(self._turns.popleft())
         return sorted(topics.intersection(subscribed))
 
-    def _note(self, unowned, awaited):
-        # type: (Set[TP], FrozenSet[TP]) -> None
+    def _note(self, unowned: set[TP], awaited: frozenset[TP]) -> None:
         now = clock.now()
         if not unowned.issuperset(self._unowned_since):
             # Members are still claiming partitions, as in a large rebalance, so the unreported ones get more time.
@@ -152,8 +144,7 @@ class UnreadPartitions(object):
         self._warn({tp: cause for tp, cause in causes.items() if tp not in self.causes})
         self.causes = causes
 
-    def _explain(self, tps):
-        # type: (List[TP]) -> Dict[TP, str]
+    def _explain(self, tps: list[TP]) -> dict[TP, str]:
         assignment = self._allocator._assignment  # noqa: SLF001 - it is not part of PartitionAllocator's public API
         if not assignment.is_known:
             return dict.fromkeys(tps, NOT_ASSIGNED)
@@ -162,8 +153,7 @@ class UnreadPartitions(object):
 
     # -- this member's own partitions
 
-    def _check_own(self):
-        # type: () -> None
+    def _check_own(self) -> None:
         now = clock.now()
         subscription = self._group.subscription
         assigned = [
@@ -180,8 +170,7 @@ class UnreadPartitions(object):
         self._warn({tp: cause for tp, cause in causes.items() if tp not in self.own_causes})
         self.own_causes = causes
 
-    def _abandoned_topics(self):
-        # type: () -> List[str]
+    def _abandoned_topics(self) -> list[str]:
         """Return the topics whose calls have stopped while others continued. PollTimer notices if all stop."""
         group = self._group
         read_at = {topic: time for topic, time in group.used.read_at.items() if time is not None}
@@ -193,9 +182,8 @@ class UnreadPartitions(object):
         overdue = [topic for topic, time in read_at.items() if topic is not None and time < limit]
         return [topic for topic in overdue if not group.assignment.is_awaited(topic)]
 
-    def _warn(self, causes):
-        # type: (Dict[TP, str]) -> None
-        by_cause = collections.defaultdict(list)  # type: Dict[str, List[TP]]
+    def _warn(self, causes: dict[TP, str]) -> None:
+        by_cause: dict[str, list[TP]] = collections.defaultdict(list)
         for tp, cause in sorted(causes.items()):
             by_cause[cause].append(tp)
         for cause, tps in sorted(by_cause.items()):

@@ -1,20 +1,25 @@
 """Per-record work on keys, values and headers, in pure Python. ``contents.pxi`` has the same functions, compiled."""
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Iterable, List, Tuple  # noqa: F401
+from collections.abc import Callable, Iterable
+from typing import Any
 
-    from kiel.protocol.records.record_interface import Record  # noqa: F401
+lazy from kiel.protocol.records.record_interface import Record
 
 
-def convert(function, values, is_obstacle, clock, slice_end):
-    # type: (Callable[[Any], Any], Iterable[Any], Callable[[Any], bool], Callable[[], float], float) -> Tuple[List[Any], Any]
+def convert(
+    function: Callable[[Any], Any],
+    values: Iterable[Any],
+    is_obstacle: Callable[[Any], bool],
+    clock: Callable[[], float],
+    slice_end: float,
+) -> tuple[list[Any], Any]:
     """Apply `function` to the values other than None, in order, until `slice_end` or an obstacle.
 
     Returns (results, obstacle or None). An obstacle is an exception that `function` raised, or a result for which
     `is_obstacle` is true. That test may depend only on the result's type.
     """
-    results = []  # type: List[Any]
-    checked = dict  # type: type
+    results: list[Any] = []
+    checked: type = dict
     try:
         for value in values:
             if value is not None:
@@ -32,14 +37,12 @@ def convert(function, values, is_obstacle, clock, slice_end):
     return results, None
 
 
-def with_content(raw, key, value):
-    # type: (Record, Any, Any) -> Record
+def with_content(raw: Record, key: Any, value: Any) -> Record:
     """Return a copy of a Record or ShareRecord with another key and value, and its own list of headers."""
     return raw._make(raw[:5] + (key, value, list(raw.headers)) + raw[8:])
 
 
-def content_size(raw):
-    # type: (Record) -> int
+def content_size(raw: Record) -> int:
     """Return the bytes in a raw record's key, value, header names and header values."""
     size = len(raw.key or b"") + len(raw.value or b"")
     for name, value in raw.headers:

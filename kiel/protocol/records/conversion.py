@@ -1,17 +1,14 @@
 """Converts an application's keys, values and headers to the types that builders accept."""
 
+from typing import Any
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, List, Optional, Tuple, Union  # noqa: F401
-
-    from _typeshed import MaybeNone  # noqa: F401
+lazy from _typeshed import MaybeNone
 
 # With two items, these would unpack like a (name, value) pair.
 _NOT_PAIRS = str, bytes, bytearray, dict, set, frozenset
 
 
-def to_bytes(data, what="a key"):
-    # type: (object, str) -> Union[bytes, MaybeNone]
+def to_bytes(data: object, what: str = "a key") -> bytes | MaybeNone:
     """Return a string as UTF-8, a bytes-like object as bytes, and None as None. Raise TypeError about `what`."""
     if data is None or type(data) is bytes:
         return data
@@ -22,8 +19,7 @@ def to_bytes(data, what="a key"):
     raise TypeError("%s must be a string, bytes, a bytearray or None, not %s" % (what, type(data).__name__))
 
 
-def to_headers(headers):
-    # type: (Any) -> List[Tuple[Any, Optional[bytes]]]
+def to_headers(headers: Any) -> list[tuple[Any, bytes | None]]:
     """Return a new list of (name, bytes or None) for a mapping or an iterable of pairs. `record_size` checks names."""
     converted = []
     for header in headers.items() if hasattr(headers, "items") else headers:

@@ -10,7 +10,6 @@ CRC-32C is a "reflected" one: the lowest bit of the first byte is the highest po
 taken as the lowest byte of the integer, and the first bits of the data are its lowest bits.
 """
 
-import binascii
 
 
 _POLYNOMIAL = 0x82F63B78  # without x**32; the highest bit is x**0

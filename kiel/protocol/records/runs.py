@@ -4,13 +4,12 @@ This serves the Python codec and the old message formats; ``runs.pxi`` is the co
 before a batch that is large, unusual or invalid. That batch's ``columns`` reads it in steps, or diagnoses the error.
 """
 
+from collections.abc import Callable
+from typing import Any
+
 from kiel import compression
 from kiel.protocol.records.pure import STEP
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, Optional, Tuple  # noqa: F401
-
-    from kiel.protocol.records.pure import Columns  # noqa: F401
+lazy from kiel.protocol.records.pure import Columns
 
 # A larger batch gains little from a run.
 SMALL_BATCH_BYTES = 4 * 1024
@@ -22,14 +21,13 @@ RUN_BYTES = 16 * 1024
 RUN_BATCHES = {0: 40, 1: 40, 2: 20}
 
 
-class Run(object):
+class Run:
     """Consecutive batches with the format and leader epoch of `first` and one timestamp type, read like a ``Batch``.
 
     It contains only visible records. See ``spans.next_run`` for the other arguments.
     """
 
-    def __init__(self, first, offset, aborted, limit, budget, ratio):
-        # type: (Any, int, Any, int, float, float) -> None
+    def __init__(self, first: Any, offset: int, aborted: Any, limit: int, budget: float, ratio: float) -> None:
         self.size = 0
         self.count = 0
         self.next_offset = offset
@@ -42,20 +40,17 @@ class Run(object):
         self._ratio = ratio
         self._plain_size = 0
         self._is_compressed = False
-        self._columns = None  # type: Optional[Columns]
-        self._decompressors = {}  # type: Dict[int, Callable[[bytes], bytes]]
+        self._columns: Columns | None = None
+        self._decompressors: dict[int, Callable[[bytes], bytes]] = {}
 
     @property
-    def decompressed_size(self):
-        # type: () -> int
+    def decompressed_size(self) -> int:
         return self._plain_size if self._is_compressed else 0
 
-    def columns(self, max_decompressed_bytes=None):
-        # type: (Optional[int]) -> Tuple[Columns, ...]
+    def columns(self, max_decompressed_bytes: int | None = None) -> tuple[Columns, ...]:
         return () if self._columns is None else (self._columns,)
 
-    def add(self, batch):
-        # type: (Any) -> bool
+    def add(self, batch: Any) -> bool:
         """Add the next Batch or MessageSet. If this returns False or raises a KielError, the run ends before it."""
         if batch.magic != self._magic or batch.leader_epoch != self.leader_epoch:
             return False
@@ -71,8 +66,7 @@ class Run(object):
         self.size += batch.size
         return True
 
-    def _decode(self, batch):
-        # type: (Any) -> bool
+    def _decode(self, batch: Any) -> bool:
         """Append all of the batch's records to the columns, or none."""
         if self.count and batch.timestamp_type != self.timestamp_type:
             return False

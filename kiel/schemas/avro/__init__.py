@@ -1,9 +1,7 @@
 """Avro values. fastavro encodes and decodes them; this package adds the checks that it omits."""
 
-from __future__ import annotations
-
 import json
-from typing import Any, Optional, Type, overload
+from typing import Any, overload
 
 from kiel import settings
 from kiel.schemas import json_comments
@@ -50,7 +48,7 @@ class Avro(RegistryFormat[T]):
         self,
         registry: Registry,
         schema: Any = None,
-        model: Optional[Type[T]] = None,
+        model: type[T] | None = None,
         register: Register = True,
         subject: Strategy = "topic",
         references: References = None,
@@ -92,13 +90,13 @@ class Avro(RegistryFormat[T]):
             schema = {key: each for key, each in schema.items() if key not in ("__fastavro_parsed", "__named_schemas")}
         super().__init__(registry, json_source("AVRO", schema, references), register, subject, ignore_rules)
 
-    def _record_name(self, text: str) -> Optional[str]:
+    def _record_name(self, text: str) -> str | None:
         schema = json_comments.loads(text)
         return defined_name(schema) if type(schema) is dict and "name" in schema else None
 
     def _compile_writer(self, schema: ResolvedSchema) -> Write:
         return value_checks.compile_writer(AvroSchema(schema), self._model, self._legacy_bytes)
 
-    def _compile_reader(self, writer: ResolvedSchema, reader: Optional[ResolvedSchema] = None) -> Read:
+    def _compile_reader(self, writer: ResolvedSchema, reader: ResolvedSchema | None = None) -> Read:
         wanted = AvroSchema(reader) if reader else None
         return reading.compile_reader(AvroSchema(writer), wanted, self._model, self._legacy_bytes)

@@ -1,7 +1,5 @@
 """Avro values as JSON. Times are ISO 8601, decimals are strings, bytes are Base64, and unions have no wrapper."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import datetime
@@ -9,7 +7,8 @@ import decimal
 import math
 import re
 import uuid
-from typing import Any, Dict, Iterator, List, Mapping
+from collections.abc import Iterator, Mapping
+from typing import Any
 
 from kiel import escaping
 from kiel.log_once import LogOnce
@@ -66,7 +65,7 @@ class JsonChecks(ValueChecks):
         return logical.parse(value) if logical else value
 
     def _choose(self, branches: UnionBranches, value: Any, source: Any) -> Fit:
-        fits: List[Fit] = []
+        fits: list[Fit] = []
         name = next(iter(value)) if type(value) is dict and len(value) == 1 else "null"
         if name == "null" or not branches.named(name):
             fits = branches.fits(branches.not_null, value)
@@ -161,7 +160,7 @@ def _readings(cell: str) -> Iterator[Any]:
         yield exact_json.loads(text)
 
 
-def without_branches(value: Any, types: Dict[str, str], pointer: str = "") -> Any:
+def without_branches(value: Any, types: dict[str, str], pointer: str = "") -> Any:
     """Remove each Branch from a decoded value, and add its name to `types` under its JSON Pointer."""
     if type(value) is Branch:
         types[pointer], value = value

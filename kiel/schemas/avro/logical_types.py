@@ -1,17 +1,16 @@
 """Converts Avro's logical types. fastavro would round decimals, and fail for values that Python cannot hold."""
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import decimal
 import math
 import struct
 import uuid
-from typing import Any, Callable, Dict, NamedTuple, Optional, Tuple, Union
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
 _EPOCH = datetime.datetime(1970, 1, 1)
-_UTC_EPOCH = _EPOCH.replace(tzinfo=datetime.timezone.utc)
+_UTC_EPOCH = _EPOCH.replace(tzinfo=datetime.UTC)
 _MICROSECOND = datetime.timedelta(microseconds=1)
 _MICROSECONDS_PER_DAY = 86400 * 10**6
 _EXACT = decimal.Context(prec=decimal.MAX_PREC, Emax=decimal.MAX_EMAX, Emin=decimal.MIN_EMIN)
@@ -45,13 +44,13 @@ def _timestamp(name: str, per_second: int) -> LogicalType:
     epoch = _EPOCH if name.startswith("local") else _UTC_EPOCH
     unit = datetime.timedelta(seconds=1) // per_second
 
-    def read(number: int) -> Union[datetime.datetime, int]:
+    def read(number: int) -> datetime.datetime | int:
         try:
             return epoch + unit * number
         except OverflowError:
             return number
 
-    def read_nanoseconds(number: int) -> Union[datetime.datetime, int]:
+    def read_nanoseconds(number: int) -> datetime.datetime | int:
         return number if number % 1000 else epoch + _MICROSECOND * (number // 1000)
 
     def write(value: datetime.datetime) -> int:
@@ -65,7 +64,7 @@ def _timestamp(name: str, per_second: int) -> LogicalType:
 
 
 def _time(name: str, microseconds: int) -> LogicalType:
-    def read(number: int) -> Union[datetime.time, int]:
+    def read(number: int) -> datetime.time | int:
         total = number * microseconds
         return (_EPOCH + _MICROSECOND * total).time() if 0 <= total < _MICROSECONDS_PER_DAY else number
 
@@ -79,18 +78,18 @@ _EPOCH_DAY = _EPOCH.toordinal()
 _LAST_DAY = datetime.date.max.toordinal()
 
 
-def _read_date(days: int) -> Union[datetime.date, int]:
+def _read_date(days: int) -> datetime.date | int:
     return datetime.date.fromordinal(days + _EPOCH_DAY) if 1 <= days + _EPOCH_DAY <= _LAST_DAY else days
 
 
-def _read_uuid(text: str) -> Union[uuid.UUID, str]:
+def _read_uuid(text: str) -> uuid.UUID | str:
     try:
         return uuid.UUID(text)
     except ValueError:
         return text
 
 
-def _read_duration(data: bytes) -> Union[datetime.timedelta, bytes]:
+def _read_duration(data: bytes) -> datetime.timedelta | bytes:
     """A timedelta has no months, and does not keep days apart from milliseconds."""
     months, days, milliseconds = _DURATION.unpack(data)
     if months or days > datetime.timedelta.max.days or milliseconds * 1000 >= _MICROSECONDS_PER_DAY:
@@ -104,7 +103,7 @@ def _write_duration(value: datetime.timedelta) -> bytes:
     return _DURATION.pack(0, value.days, value.seconds * 1000 + value.microseconds // 1000)
 
 
-def _decimal(precision: object, scale: object, size: Optional[int]) -> Optional[LogicalType]:
+def _decimal(precision: object, scale: object, size: int | None) -> LogicalType | None:
     if type(precision) is not int or type(scale) is not int or not 0 <= scale <= precision or not 0 < precision < 2**31:
         return None
     if size is not None and precision > (8 * size - 1) * math.log10(2):
@@ -112,7 +111,7 @@ def _decimal(precision: object, scale: object, size: Optional[int]) -> Optional[
     context = decimal.Context(precision, None, decimal.MIN_EMIN, decimal.MAX_EMAX, traps=[decimal.Inexact])
     step = decimal.Decimal(1).scaleb(-scale, _EXACT)
 
-    def read(data: bytes) -> Union[decimal.Decimal, bytes]:
+    def read(data: bytes) -> decimal.Decimal | bytes:
         return _EXACT.multiply(int.from_bytes(data, "big", signed=True), step) if data else data
 
     def write(value: decimal.Decimal) -> bytes:
@@ -133,7 +132,7 @@ _TIMESTAMPS = [
     for unit, per_second in (("millis", 10**3), ("micros", 10**6), ("nanos", 10**9))
 ]
 # By (underlying type, or the size of a fixed; name)
-_TYPES: Dict[Tuple[object, str], LogicalType] = {
+_TYPES: dict[tuple[object, str], LogicalType] = {
     (underlying, each.name): each
     for underlying, each in [
         *[("long", timestamp) for timestamp in _TIMESTAMPS],
@@ -147,7 +146,7 @@ _TYPES: Dict[Tuple[object, str], LogicalType] = {
 }
 
 
-def of(kind: str, definition: Dict[str, Any]) -> Optional[LogicalType]:
+def of(kind: str, definition: dict[str, Any]) -> LogicalType | None:
     """Return a type's logical type. An unknown or invalid one is ignored, as the Avro specification requires."""
     name = definition.get("logicalType")
     size = definition["size"] if kind == "fixed" else None

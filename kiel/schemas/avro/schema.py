@@ -1,9 +1,8 @@
 """An Avro schema with its references, as a graph of types."""
 
-from __future__ import annotations
-
 import sys
-from typing import Any, Dict, Iterator, List, Optional, Set, Tuple
+from collections.abc import Iterator
+from typing import Any
 
 from kiel import libraries
 from kiel.schemas import json_comments
@@ -19,11 +18,11 @@ def codec() -> Any:
     return fastavro
 
 
-def full_name(name: str, namespace: Optional[str]) -> str:
+def full_name(name: str, namespace: str | None) -> str:
     return f"{namespace}.{name}" if namespace and "." not in name else name.lstrip(".")
 
 
-def defined_name(definition: Dict[str, Any], enclosing: str = "") -> str:
+def defined_name(definition: dict[str, Any], enclosing: str = "") -> str:
     """Return the full name of a named type that is defined inside the namespace `enclosing`."""
     namespace = definition.get("namespace")
     return full_name(definition["name"], enclosing if namespace is None else namespace)
@@ -38,7 +37,7 @@ def _interned(name: Any) -> Any:
     return sys.intern(name) if type(name) is str else name
 
 
-class NamedRecord(Dict[str, Any]):
+class NamedRecord(dict[str, Any]):
     """A record or map from a union in which it is ambiguous. ``name`` selects its branch when it is written."""
 
     name: str
@@ -50,14 +49,14 @@ class AvroType:
     ``label`` is its name for fastavro, which rejects some names that registries accept.
     """
 
-    def __init__(self, kind: str, definition: Dict[str, Any], name: Optional[str] = None) -> None:
+    def __init__(self, kind: str, definition: dict[str, Any], name: str | None = None) -> None:
         self.kind = self.label = _interned(kind)
         self.definition = definition
         self.name = name or kind
         self.logical = logical_types.of(kind, definition)
-        self.children: List[AvroType] = []
+        self.children: list[AvroType] = []
 
-    def fields(self) -> Iterator[Tuple[Dict[str, Any], AvroType]]:
+    def fields(self) -> Iterator[tuple[dict[str, Any], AvroType]]:
         """Yield a record's (field definition, type)."""
         return zip(self.definition.get("fields", ()), self.children)
 
@@ -66,10 +65,10 @@ class AvroSchema:
     """``root`` is the top-level type, and ``types`` lists all that it uses. Names are private to one schema."""
 
     def __init__(self, schema: ResolvedSchema) -> None:
-        self._definitions: Dict[str, Dict[str, Any]] = {}
-        self._named: Dict[str, AvroType] = {}
-        self._open: Set[str] = set()
-        self.types: List[AvroType] = []
+        self._definitions: dict[str, dict[str, Any]] = {}
+        self._named: dict[str, AvroType] = {}
+        self._open: set[str] = set()
+        self.types: list[AvroType] = []
         self.is_recursive = False
         root = json_comments.loads(schema.text)
         self._define([root, *(json_comments.loads(text) for _, text in schema.referenced)], "")
@@ -121,12 +120,12 @@ class AvroSchema:
             self._open.remove(name)
         return self._named[name]
 
-    def _add(self, node: AvroType, children: List[Any], namespace: str) -> AvroType:
+    def _add(self, node: AvroType, children: list[Any], namespace: str) -> AvroType:
         self.types.append(node)
         node.children = [self._build(each, namespace) for each in children]
         return node
 
-    def ambiguous_records(self) -> Set[str]:
+    def ambiguous_records(self) -> set[str]:
         """Return the names of the records that share a union with another record."""
         unions = [each.children for each in self.types if each.kind == "union"]
         records = [[branch.name for branch in union if branch.kind == "record"] for union in unions]

@@ -4,8 +4,6 @@ fastavro's own resolution takes the first union branch that a value can be promo
 types. A type that needs no conversion has no function, so it costs nothing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import datetime
 import fractions
@@ -13,7 +11,8 @@ import functools
 import io
 import itertools
 import re
-from typing import Any, Callable, Dict, List, NamedTuple, NoReturn, Optional, Sequence, Tuple, Type
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple, NoReturn
 
 from kiel.exc import SchemaError
 from kiel.schemas.avro import unions, value_checks
@@ -39,7 +38,7 @@ class Plan(NamedTuple):
     """fastavro decodes with ``schema``, and ``convert`` turns its result into the reader's value."""
 
     schema: Any
-    convert: Optional[Convert] = None
+    convert: Convert | None = None
 
     def then(self, step: Convert) -> Plan:
         first = self.convert
@@ -60,15 +59,15 @@ class SchemaResolver:
     :param names_branches: return a Branch for each value of a union with several types, for conversion to JSON
     """
 
-    def __init__(self, reader: AvroSchema, model: Optional[ModelAdapter], names_branches: bool) -> None:
+    def __init__(self, reader: AvroSchema, model: ModelAdapter | None, names_branches: bool) -> None:
         self._reader = reader
         self._model = model
         self._names_branches = names_branches
         self._ambiguous = set() if names_branches else reader.ambiguous_records()
-        self._records: Dict[Tuple[AvroType, Optional[AvroType], Optional[type]], Plan] = {}
+        self._records: dict[tuple[AvroType, AvroType | None, type | None], Plan] = {}
         self._names = (f"t{number}" for number in itertools.count())
 
-    def plan(self, written: AvroType, wanted: Optional[AvroType], hint: Hint, by_name: bool = False) -> Plan:
+    def plan(self, written: AvroType, wanted: AvroType | None, hint: Hint, by_name: bool = False) -> Plan:
         """Return the Plan that reads `written` as `wanted`, or discards it if `wanted` is None.
 
         :param by_name: a record is an error unless one of the hint's classes has its name
@@ -110,7 +109,7 @@ class SchemaResolver:
             raise SchemaError(f"{reason}, or add a class for it")
         raise FieldError(reason)
 
-    def _resolved(self, written: AvroType, wanted: Optional[AvroType], hint: Hint, kind: Optional[type]) -> Plan:
+    def _resolved(self, written: AvroType, wanted: AvroType | None, hint: Hint, kind: type | None) -> Plan:
         if written.kind == "record":
             return self._record(written, wanted, kind)
         if written.kind in ("array", "map"):
@@ -128,7 +127,7 @@ class SchemaResolver:
             schema = "bytes" if wanted is None else wanted.kind
         return Plan(schema, self._scalar(written, wanted, hint) if wanted else None)
 
-    def _scalar(self, written: AvroType, wanted: AvroType, hint: Hint) -> Optional[Convert]:
+    def _scalar(self, written: AvroType, wanted: AvroType, hint: Hint) -> Convert | None:
         if written.kind in ("int", "long") and wanted.kind in ("float", "double"):
             return float if wanted.kind == "double" else _single_precision
         underlying = _UNDERLYING.get(wanted.kind)
@@ -169,7 +168,7 @@ class SchemaResolver:
 
         return Plan("int", convert)
 
-    def _union(self, written: AvroType, wanted: Optional[AvroType], hint: Hint) -> Plan:
+    def _union(self, written: AvroType, wanted: AvroType | None, hint: Hint) -> Plan:
         plans = [self.plan(each, wanted, hint) for each in written.children]
         schemas = [each.schema for each in plans]
         not_null = [each for each in plans if each != Plan("null")]
@@ -185,22 +184,22 @@ class SchemaResolver:
             for key, schema in zip(converts, schemas)
         ]
 
-        def convert(wrapper: Dict[str, Any]) -> Any:
+        def convert(wrapper: dict[str, Any]) -> Any:
             key, value = wrapper.popitem()
             step = converts[key]
             return value if step is None else step(value)
 
         return Plan(wrappers, convert)
 
-    def _record(self, written: AvroType, wanted: Optional[AvroType], kind: Optional[type]) -> Plan:
+    def _record(self, written: AvroType, wanted: AvroType | None, kind: type | None) -> Plan:
         key = written, wanted, kind
         if key in self._records:
             return self._records[key]
-        steps: List[Tuple[str, Convert]] = []
-        dropped: List[str] = []
-        defaults: List[Tuple[str, Callable[[], Any]]] = []
+        steps: list[tuple[str, Convert]] = []
+        dropped: list[str] = []
+        defaults: list[tuple[str, Callable[[], Any]]] = []
 
-        def convert(record: Dict[str, Any]) -> Dict[str, Any]:
+        def convert(record: dict[str, Any]) -> dict[str, Any]:
             for name in dropped:
                 del record[name]
             try:
@@ -233,7 +232,7 @@ class SchemaResolver:
         self._records[key] = plan
         return plan._replace(schema={"type": "record", "name": label, "fields": fields})
 
-    def _default(self, field: Dict[str, Any], node: AvroType, hint: Hint) -> Callable[[], Any]:
+    def _default(self, field: dict[str, Any], node: AvroType, hint: Hint) -> Callable[[], Any]:
         """Return a function that returns the value of a field that the writer lacks."""
         if "default" not in field:
             return _failure(UnresolvedValue, "the writer schema lacks it, and the reader schema has no default")
@@ -259,7 +258,7 @@ class SchemaResolver:
         return read
 
 
-def _failure(kind: Type[FieldError], reason: str) -> Callable[..., NoReturn]:
+def _failure(kind: type[FieldError], reason: str) -> Callable[..., NoReturn]:
     def fail(*_: object) -> NoReturn:
         raise kind(reason)
 
@@ -271,7 +270,7 @@ def _match(written: AvroType, options: Sequence[AvroType]) -> AvroType:
     size = written.definition.get("size") if written.kind == "fixed" else None
     alike = [each for each in options if each.kind == written.kind and size in (None, each.definition.get("size"))]
     names = [(each, [each.name]) for each in alike], [(each, _aliases(each)) for each in alike]
-    forms: Tuple[Callable[[str], str], ...] = str, short_name
+    forms: tuple[Callable[[str], str], ...] = str, short_name
     for form, candidates in itertools.product(forms, names):
         found = [each for each, known in candidates if form(written.name) in map(form, known)]
         if len(found) == 1:
@@ -285,11 +284,11 @@ def _match(written: AvroType, options: Sequence[AvroType]) -> AvroType:
     raise FieldError(f"the writer's {written.name} cannot be read as {' or '.join(each.name for each in options)}")
 
 
-def _aliases(node: AvroType) -> List[str]:
+def _aliases(node: AvroType) -> list[str]:
     return [full_name(each, node.name.rpartition(".")[0]) for each in node.definition.get("aliases") or ()]
 
 
-def _field_names(written: AvroType, wanted: Optional[AvroType]) -> Dict[str, str]:
+def _field_names(written: AvroType, wanted: AvroType | None) -> dict[str, str]:
     """Return {writer's name: reader's name} for the fields that the reader keeps. A name precedes an alias."""
     fields = [field for field, _ in wanted.fields()] if wanted else []
     present = {field["name"] for field, _ in written.fields()}
@@ -303,7 +302,7 @@ def _field_names(written: AvroType, wanted: Optional[AvroType]) -> Dict[str, str
 
 def _model_class(
     written: AvroType, match: AvroType, options: Sequence[AvroType], hint: Hint, by_name: bool
-) -> Optional[type]:
+) -> type | None:
     """Return the model class for a record, or None to leave the choice to the model's library."""
     found = hint.classes_named(match.name) or hint.classes_named(written.name)
     if len(found) == 1:
@@ -326,7 +325,7 @@ def _named(kind: Any, name: str, value: Any) -> Any:
     return result
 
 
-def _branch_keeper(match: AvroType, options: Sequence[AvroType]) -> Optional[Convert]:
+def _branch_keeper(match: AvroType, options: Sequence[AvroType]) -> Convert | None:
     """Return a function that names a scalar if a producer would otherwise choose another branch, or None."""
     families = ("string", "enum"), ("bytes", "fixed"), ("int", "long")
     family = next((each for each in families if match.kind in each), ())

@@ -1,9 +1,8 @@
 """Chooses the union branch for a value that is written."""
 
-from __future__ import annotations
-
 import decimal
-from typing import Any, Callable, Dict, List, NamedTuple, Sequence, Tuple
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
 
 from kiel.schemas.avro.schema import AvroType, short_name
 from kiel.schemas.model_adapters import FieldError
@@ -12,9 +11,9 @@ from kiel.schemas.model_introspection import OWN
 # Takes a value and, optionally, its source (see OWN)
 Check = Callable[..., Any]
 # A branch and its check
-Option = Tuple[AvroType, Check]
+Option = tuple[AvroType, Check]
 # A branch and the value that its check returned
-Fit = Tuple[AvroType, Any]
+Fit = tuple[AvroType, Any]
 
 INVALID = (ValueError, TypeError, ArithmeticError)
 # A union tries the branches that could lose a value's type or precision last.
@@ -55,7 +54,7 @@ class NamedDecimal(decimal.Decimal):
         return type(self), (str(self),), vars(self)
 
 
-NAMED_SCALARS: Dict[type, Any] = {str: NamedString, bytes: NamedBytes, int: NamedInteger, decimal.Decimal: NamedDecimal}
+NAMED_SCALARS: dict[type, Any] = {str: NamedString, bytes: NamedBytes, int: NamedInteger, decimal.Decimal: NamedDecimal}
 
 
 class AmbiguousValue(FieldError):
@@ -68,7 +67,7 @@ def unexpected(node: AvroType, value: Any) -> FieldError:
     return FieldError(f"expected {expected or 'no value'}, not {type(value).__name__}")
 
 
-def preferred(branches: Sequence[AvroType]) -> List[AvroType]:
+def preferred(branches: Sequence[AvroType]) -> list[AvroType]:
     """Return the branches in the order in which a value tries them. A plain integer is rather a number than a date."""
     return sorted(branches, key=lambda each: _ORDER.get(each.kind, bool(each.logical and each.kind != "fixed")))
 
@@ -76,25 +75,25 @@ def preferred(branches: Sequence[AvroType]) -> List[AvroType]:
 class UnionBranches:
     """The `options` of one union, in the order in which a value tries them."""
 
-    def __init__(self, node: AvroType, options: List[Option]) -> None:
+    def __init__(self, node: AvroType, options: list[Option]) -> None:
         self._node = node
         self.not_null = [each for each in options if each[0].kind != "null"]
         self.is_nullable = len(self.not_null) < len(options)
-        self._by_name: Dict[str, List[Option]] = {}
+        self._by_name: dict[str, list[Option]] = {}
         for option in options:
             self._by_name.setdefault(short_name(option[0].name), []).append(option)
         self._by_name.update({option[0].name: [option] for option in options})
 
-    def named(self, name: str) -> List[Option]:
+    def named(self, name: str) -> list[Option]:
         """Return the branch with this full name, or else those with the same short name."""
         return self._by_name.get(name) or self._by_name.get(short_name(name), [])
 
-    def first_fit(self, options: List[Option], value: Any, source: Any) -> Fit:
+    def first_fit(self, options: list[Option], value: Any, source: Any) -> Fit:
         return self.fits(options, value, source, 1)[0]
 
-    def fits(self, options: List[Option], value: Any, source: Any = OWN, limit: int = 0) -> List[Fit]:
+    def fits(self, options: list[Option], value: Any, source: Any = OWN, limit: int = 0) -> list[Fit]:
         """Return the branches that accept the value, or raise the most specific error if there is none."""
-        found: List[Fit] = []
+        found: list[Fit] = []
         errors = []
         for branch, check in options:
             try:
@@ -111,7 +110,7 @@ class UnionBranches:
         raise specific[0] if specific else unexpected(self._node, value)
 
 
-def ambiguous(fits: List[Fit], remedy: str) -> AmbiguousValue:
+def ambiguous(fits: list[Fit], remedy: str) -> AmbiguousValue:
     """Return the error for several fits. `remedy` is an example with %s for a branch's name."""
     names = [branch.name for branch, _ in fits]
     return AmbiguousValue(f"the value fits {' and '.join(names)}; name its branch, as in {remedy % names[0]}")

@@ -1,14 +1,13 @@
 """Validates values and prepares them for fastavro, which would coerce wrong types and guess union branches."""
 
-from __future__ import annotations
-
 import datetime
 import enum
 import io
 import numbers
 import struct
 import uuid
-from typing import Any, Callable, Dict, List, Mapping, Optional, Set, Tuple
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from kiel.schemas.avro import unions
 from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, has_no_length, parse_wrapped
@@ -33,7 +32,7 @@ _MISSING = object()
 _NAMED_VALUES = NamedRecord, *unions.NAMED_SCALARS.values()
 
 
-def compile_writer(schema: AvroSchema, model: Optional[ModelAdapter] = None, legacy_bytes: bool = False) -> Write:
+def compile_writer(schema: AvroSchema, model: ModelAdapter | None = None, legacy_bytes: bool = False) -> Write:
     write = payload_writer(schema.root, ValueChecks(model), legacy_bytes)
     if model is None:
         return write
@@ -75,7 +74,7 @@ def type_writer(root: AvroType, checks: ValueChecks) -> Callable[..., bytes]:
     return write
 
 
-def _layout(node: AvroType, defined: Set[AvroType]) -> Any:
+def _layout(node: AvroType, defined: set[AvroType]) -> Any:
     """Return the schema for fastavro. It has no defaults or logical types, which the checks have applied."""
     if node.kind == "union":
         return [_layout(each, defined) for each in node.children]
@@ -84,7 +83,7 @@ def _layout(node: AvroType, defined: Set[AvroType]) -> Any:
     if node.label == node.kind or node in defined:
         return node.label
     defined.add(node)
-    result: Dict[str, Any] = {"type": node.kind, "name": node.label}
+    result: dict[str, Any] = {"type": node.kind, "name": node.label}
     if node.kind == "record":
         result["fields"] = [{"name": field["name"], "type": _layout(child, defined)} for field, child in node.fields()]
     elif node.kind == "enum":
@@ -94,7 +93,7 @@ def _layout(node: AvroType, defined: Set[AvroType]) -> Any:
     return result
 
 
-def _symbol_labels(node: AvroType) -> Dict[str, str]:
+def _symbol_labels(node: AvroType) -> dict[str, str]:
     """fastavro accepts only ASCII symbols."""
     return {symbol: f"s{index}" for index, symbol in enumerate(node.definition["symbols"])}
 
@@ -105,10 +104,10 @@ class ValueChecks:
     It checks the application's values. Subclasses check values of other origins.
     """
 
-    def __init__(self, model: Optional[ModelAdapter]) -> None:
+    def __init__(self, model: ModelAdapter | None) -> None:
         self._model = model
         self._classes = Hint(*(model.classes if model else ()))
-        self._records: Dict[AvroType, Check] = {}
+        self._records: dict[AvroType, Check] = {}
 
     def field(self, node: AvroType) -> Check:
         """Return the check for a record's field or a top-level value."""
@@ -226,10 +225,10 @@ class ValueChecks:
     def _array(self, node: AvroType) -> Check:
         check_item = self.of(node.children[0])
 
-        def check(value: Any, source: Any = OWN) -> List[Any]:
+        def check(value: Any, source: Any = OWN) -> list[Any]:
             if not isinstance(value, _ARRAYS) or type(value) is Branch:
                 raise unexpected(node, value)
-            items: List[Any] = []
+            items: list[Any] = []
             try:
                 for item, item_source in zip(value, item_sources(value, source)):
                     items.append(check_item(item, item_source))
@@ -243,7 +242,7 @@ class ValueChecks:
         check_key = self._string(AvroType("string", {}))
         check_item = self.of(node.children[0])
 
-        def check(value: Any, source: Any = OWN) -> Dict[str, Any]:
+        def check(value: Any, source: Any = OWN) -> dict[str, Any]:
             if not isinstance(value, Mapping):
                 raise unexpected(node, value)
             is_serialized = source is not OWN and isinstance(value, dict)
@@ -260,9 +259,9 @@ class ValueChecks:
 
     def _record(self, node: AvroType) -> Check:
         # (name, the type that needs no check unless it is an integer beyond 32 bits, check)
-        fields: List[Tuple[str, Any, Check]] = []
+        fields: list[tuple[str, Any, Check]] = []
         definitions = {field["name"]: (field, child) for field, child in node.fields()}
-        defaults: Dict[str, Any] = {}
+        defaults: dict[str, Any] = {}
 
         def default(name: str) -> Any:
             if name not in defaults:
@@ -272,7 +271,7 @@ class ValueChecks:
                 defaults[name] = DefaultChecks().of(child)(field["default"])
             return defaults[name]
 
-        def check(value: Any, source: Any = OWN) -> Dict[str, Any]:
+        def check(value: Any, source: Any = OWN) -> dict[str, Any]:
             given = value
             if type(value) is not dict:
                 given, source = serialized(value, source)
@@ -306,17 +305,17 @@ class ValueChecks:
             fields.append((name, exact, self.field(child)))
         return check
 
-    def _ordered(self, branches: List[AvroType]) -> List[AvroType]:
+    def _ordered(self, branches: list[AvroType]) -> list[AvroType]:
         return unions.preferred(branches)
 
     def _union(self, node: AvroType) -> Check:
         branches = UnionBranches(node, [(each, self.of(each)) for each in self._ordered(node.children)])
         # The types that need neither a check nor a choice. This saves 9,000 instructions per optional string.
-        labels: Dict[type, str] = {type(None): "null"} if branches.is_nullable else {}
+        labels: dict[type, str] = {type(None): "null"} if branches.is_nullable else {}
         if [(each.kind, each.logical) for each, _ in branches.not_null] == [("string", None)]:
             labels[str] = "string"
 
-        def check(value: Any, source: Any = OWN) -> Tuple[str, Any]:
+        def check(value: Any, source: Any = OWN) -> tuple[str, Any]:
             if type(value) in labels:
                 return labels[type(value)], value
             if type(value) is Branch:
@@ -341,7 +340,7 @@ class ValueChecks:
         named = branches.named(type(value).__name__) if isinstance(value, enum.Enum) else []
         return branches.first_fit(named or branches.not_null, value, source)
 
-    def _unclaimed(self, branches: UnionBranches, name: str) -> List[Option]:
+    def _unclaimed(self, branches: UnionBranches, name: str) -> list[Option]:
         """Return the branches for a class without one of its name. Readers would take the others for another class."""
         if not self._classes.classes_named(name):
             return branches.not_null
@@ -351,7 +350,7 @@ class ValueChecks:
         return found
 
 
-def _only_fit(fits: List[Fit]) -> Fit:
+def _only_fit(fits: list[Fit]) -> Fit:
     """Return the fit for a value of a known type. It must not become just any record with the same fields."""
     rivals = [each for each in fits if each[0].kind == fits[0][0].kind]
     if len(rivals) > 1:
@@ -375,5 +374,5 @@ class DefaultChecks(ValueChecks):
         check = super()._real(node)
         return lambda value, source=OWN: check(float(value) if value in ("NaN", "Infinity", "-Infinity") else value)
 
-    def _ordered(self, branches: List[AvroType]) -> List[AvroType]:
+    def _ordered(self, branches: list[AvroType]) -> list[AvroType]:
         return branches

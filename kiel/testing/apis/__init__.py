@@ -5,6 +5,9 @@ response, or ``produce.CLOSE_CONNECTION``. Each module's ``APIS`` lists (request
 version is explicit so that extending kiel's codec does not advertise behaviour that the handler lacks.
 """
 
+from collections.abc import Callable
+from typing import Any
+
 from kiel.testing.apis import (
     classic_groups,
     committed_offsets,
@@ -20,13 +23,9 @@ from kiel.testing.apis import (
     topics,
     transactions,
 )
+lazy from kiel.protocol.schema import Request
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, List, Optional, Tuple, Type  # noqa: F401
-
-    from kiel.protocol.schema import Request  # noqa: F401
-
-    Api = Tuple[Type[Request], int, Callable[..., Any]]
+type Api = tuple[type[Request], int, Callable[..., Any]]
 
 _FAMILIES = (
     classic_groups,
@@ -43,8 +42,8 @@ _FAMILIES = (
     topics,
     transactions,
 )
-_APIS = [api for family in _FAMILIES for api in family.APIS]  # type: List[Api]
+_APIS: list[Api] = [api for family in _FAMILIES for api in family.APIS]
 
-REQUESTS = {request.key: request for request, _, _ in _APIS}  # type: Dict[Optional[int], Type[Request]]
+REQUESTS: dict[int | None, type[Request]] = {request.key: request for request, _, _ in _APIS}
 VERSIONS = {str(request.api): (request.versions[0], highest) for request, highest, _ in _APIS}
 HANDLERS = {request.api: handler for request, _, handler in _APIS}

@@ -1,5 +1,8 @@
 """The classic group protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and DescribeGroups."""
 
+from collections.abc import Callable
+from typing import TypeVar
+
 from tornado.concurrent import Future
 
 from kiel import futures
@@ -7,47 +10,41 @@ from kiel.protocol import describe_groups, heartbeat, join_group, leave_group, s
 from kiel.testing.apis.groups import group_error
 from kiel.testing.state.classic_group import STABLE, ClassicGroup
 from kiel.testing.state.errors import codes
+lazy from kiel.protocol.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
+lazy from kiel.protocol.heartbeat import HeartbeatRequest, HeartbeatResponse
+lazy from kiel.protocol.join_group import JoinGroupRequest, JoinGroupResponse
+lazy from kiel.protocol.leave_group import LeaveGroupRequest, LeaveGroupResponse
+lazy from kiel.protocol.schema import Request, Response
+lazy from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupResponse
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.cluster import BrokerNode, ClusterState
+lazy from kiel.testing.state.errors import InjectedError
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Callable, Tuple, Type, TypeVar  # noqa: F401
-
-    from kiel.protocol.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse  # noqa: F401
-    from kiel.protocol.heartbeat import HeartbeatRequest, HeartbeatResponse  # noqa: F401
-    from kiel.protocol.join_group import JoinGroupRequest, JoinGroupResponse  # noqa: F401
-    from kiel.protocol.leave_group import LeaveGroupRequest, LeaveGroupResponse  # noqa: F401
-    from kiel.protocol.schema import Request, Response  # noqa: F401
-    from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupResponse  # noqa: F401
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
-
-    R = TypeVar("R", bound=Response)
+R = TypeVar("R", bound="Response")
 
 
-def _deferred(response_class, **defaults):
-    # type: (Type[R], **object) -> Tuple[Future[R], Callable[..., None]]
+def _deferred[R: "Response"](response_class: type[R], **defaults: object) -> tuple[Future[R], Callable[..., None]]:
     """Return a Future of a response, and the callback that resolves it from the response's fields."""
-    future = Future()  # type: Future[R]
+    future: Future[R] = Future()
     return future, lambda **fields: futures.resolve(future, response_class(**dict(defaults, **fields)))
 
 
-def _request_error(broker, request, error, wrong_type=codes.UNKNOWN_MEMBER_ID):
-    # type: (BrokerNode, Request, InjectedError, int) -> int
+def _request_error(
+    broker: BrokerNode, request: Request, error: InjectedError, wrong_type: int = codes.UNKNOWN_MEMBER_ID
+) -> int:
     if not request.group_id:
         return codes.INVALID_GROUP_ID
     is_classic = isinstance(broker.cluster.group(request.group_id, create=False), ClassicGroup)
     return group_error(broker, request.group_id, error.code, request.member_id) or (0 if is_classic else wrong_type)
 
 
-def _classic_group(cluster, name, create=False):
-    # type: (ClusterState, str, bool) -> ClassicGroup
+def _classic_group(cluster: ClusterState, name: str, create: bool = False) -> ClassicGroup:
     group = cluster.group(name, create)
     assert isinstance(group, ClassicGroup), "_request_error() refuses other groups"
     return group
 
 
-def _limit_error(cluster, request):
-    # type: (ClusterState, JoinGroupRequest) -> int
+def _limit_error(cluster: ClusterState, request: JoinGroupRequest) -> int:
     limit = cluster.broker_configs.integer
     if not limit("group.min.session.timeout.ms") <= request.session_timeout_ms <= limit("group.max.session.timeout.ms"):
         return codes.INVALID_SESSION_TIMEOUT
@@ -56,8 +53,9 @@ def _limit_error(cluster, request):
     return 0 if is_member or len(group.members) < limit("group.max.size") else codes.GROUP_MAX_SIZE_REACHED
 
 
-def handle_join_group(broker, call, error):
-    # type: (BrokerNode, Call[JoinGroupRequest], InjectedError) -> Future[JoinGroupResponse]
+def handle_join_group(
+    broker: BrokerNode, call: Call[JoinGroupRequest], error: InjectedError
+) -> Future[JoinGroupResponse]:
     cluster = broker.cluster
     request = call.body
     if request.group_id in cluster.groups and not error.code:
@@ -73,8 +71,9 @@ def handle_join_group(broker, call, error):
     return future
 
 
-def handle_sync_group(broker, call, error):
-    # type: (BrokerNode, Call[SyncGroupRequest], InjectedError) -> Future[SyncGroupResponse]
+def handle_sync_group(
+    broker: BrokerNode, call: Call[SyncGroupRequest], error: InjectedError
+) -> Future[SyncGroupResponse]:
     future, respond = _deferred(sync_group.SyncGroupResponse)
     code = _request_error(broker, call.body, error)
     if code:
@@ -84,15 +83,13 @@ def handle_sync_group(broker, call, error):
     return future
 
 
-def handle_heartbeat(broker, call, error):
-    # type: (BrokerNode, Call[HeartbeatRequest], InjectedError) -> HeartbeatResponse
+def handle_heartbeat(broker: BrokerNode, call: Call[HeartbeatRequest], error: InjectedError) -> HeartbeatResponse:
     code = _request_error(broker, call.body, error)
     code = code or _classic_group(broker.cluster, call.body.group_id).heartbeat(call.body)
     return heartbeat.HeartbeatResponse(error_code=code)
 
 
-def handle_leave_group(broker, call, error):
-    # type: (BrokerNode, Call[LeaveGroupRequest], InjectedError) -> LeaveGroupResponse
+def handle_leave_group(broker: BrokerNode, call: Call[LeaveGroupRequest], error: InjectedError) -> LeaveGroupResponse:
     request = call.body
     code = _request_error(broker, call.body, error, wrong_type=0)
     group = broker.cluster.group(request.group_id, create=False)
@@ -111,15 +108,15 @@ def handle_leave_group(broker, call, error):
     return leave_group.LeaveGroupResponse(error_code=0 if is_per_member else code, members=members)
 
 
-def handle_describe_groups(broker, call, error):
-    # type: (BrokerNode, Call[DescribeGroupsRequest], InjectedError) -> DescribeGroupsResponse
+def handle_describe_groups(
+    broker: BrokerNode, call: Call[DescribeGroupsRequest], error: InjectedError
+) -> DescribeGroupsResponse:
     return describe_groups.DescribeGroupsResponse(
         groups=[_describe(broker, name, call.version, error.code_for(name)) for name in call.body.groups]
     )
 
 
-def _describe(broker, name, version, injected):
-    # type: (BrokerNode, str, int, int) -> describe_groups.DescribedGroup
+def _describe(broker: BrokerNode, name: str, version: int, injected: int) -> describe_groups.DescribedGroup:
     group = broker.cluster.groups.get(name)
     code = group_error(broker, name, injected)
     if code or not isinstance(group, ClassicGroup):

@@ -1,26 +1,23 @@
 """Committed offsets: OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete."""
 
 import itertools
+from collections.abc import Iterator
 
 from kiel.protocol import offset_commit, offset_delete, offset_fetch, txn_offset_commit
 from kiel.testing.apis.groups import group_error
 from kiel.testing.state.errors import codes
 from kiel.testing.state.group import CoordinatedGroup
+lazy from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitResponse
+lazy from kiel.protocol.offset_delete import OffsetDeleteRequest, OffsetDeleteResponse
+lazy from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchResponse
+lazy from kiel.protocol.schema import Struct
+lazy from kiel.protocol.txn_offset_commit import TxnOffsetCommitRequest, TxnOffsetCommitResponse
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.cluster import BrokerNode, ClusterState
+lazy from kiel.testing.state.errors import InjectedError
+lazy from kiel.testing.state.group import Offsets
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Iterator, List, Optional, Tuple, Union  # noqa: F401
-
-    from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitResponse  # noqa: F401
-    from kiel.protocol.offset_delete import OffsetDeleteRequest, OffsetDeleteResponse  # noqa: F401
-    from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchResponse  # noqa: F401
-    from kiel.protocol.schema import Struct  # noqa: F401
-    from kiel.protocol.txn_offset_commit import TxnOffsetCommitRequest, TxnOffsetCommitResponse  # noqa: F401
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
-    from kiel.testing.state.group import Offsets  # noqa: F401
-
-    CommitRequest = Union[OffsetCommitRequest, TxnOffsetCommitRequest]
+type CommitRequest = OffsetCommitRequest | TxnOffsetCommitRequest
 
 # From this version, TxnOffsetCommit adds the group to the transaction (KIP-890).
 ADDS_GROUP = 5
@@ -30,8 +27,7 @@ HAS_TOPIC_IDS = 6
 PARTITION_ERRORS = codes.UNKNOWN_TOPIC_OR_PARTITION, codes.TOPIC_AUTHORIZATION_FAILED, codes.UNSTABLE_OFFSET_COMMIT
 
 
-def _member_error(broker, request, error, transactional):
-    # type: (BrokerNode, CommitRequest, InjectedError, bool) -> int
+def _member_error(broker: BrokerNode, request: CommitRequest, error: InjectedError, transactional: bool) -> int:
     group = broker.cluster.group(request.group_id, create=False)
     member_id = request.member_id
     epoch = request.generation_id_or_member_epoch
@@ -48,8 +44,14 @@ def _member_error(broker, request, error, transactional):
     return code
 
 
-def _accept(cluster, topic, partitions, request_code, error, accepted):
-    # type: (ClusterState, str, List[Struct], int, InjectedError, Offsets) -> Iterator[Dict[str, int]]
+def _accept(
+    cluster: ClusterState,
+    topic: str,
+    partitions: list[Struct],
+    request_code: int,
+    error: InjectedError,
+    accepted: Offsets,
+) -> Iterator[dict[str, int]]:
     """Add a topic's valid commits to `accepted`, and yield each partition's response fields."""
     max_metadata = cluster.broker_configs.integer("offset.metadata.max.bytes")
     for each in partitions:
@@ -63,14 +65,15 @@ def _accept(cluster, topic, partitions, request_code, error, accepted):
         yield dict(partition_index=partition, error_code=code)
 
 
-def handle_offset_commit(broker, call, error):
-    # type: (BrokerNode, Call[OffsetCommitRequest], InjectedError) -> OffsetCommitResponse
+def handle_offset_commit(
+    broker: BrokerNode, call: Call[OffsetCommitRequest], error: InjectedError
+) -> OffsetCommitResponse:
     cluster = broker.cluster
     request = call.body
     code = _member_error(broker, request, error, False)
     names = cluster.names_by_id()
     topics = []
-    accepted = {}  # type: Offsets
+    accepted: Offsets = {}
     for topic in request.topics:
         name = topic.name or names.get(topic.topic_id, "")
         results = _accept(cluster, name, topic.partitions, code, error, accepted)
@@ -81,8 +84,9 @@ def handle_offset_commit(broker, call, error):
     return offset_commit.OffsetCommitResponse(topics=topics)
 
 
-def handle_txn_offset_commit(broker, call, error):
-    # type: (BrokerNode, Call[TxnOffsetCommitRequest], InjectedError) -> TxnOffsetCommitResponse
+def handle_txn_offset_commit(
+    broker: BrokerNode, call: Call[TxnOffsetCommitRequest], error: InjectedError
+) -> TxnOffsetCommitResponse:
     cluster = broker.cluster
     request = call.body
     topics = []
@@ -91,7 +95,7 @@ def handle_txn_offset_commit(broker, call, error):
     if code == codes.STALE_MEMBER_EPOCH and call.version < HAS_TOPIC_IDS:
         code = codes.ILLEGAL_GENERATION
     names = cluster.names_by_id()
-    accepted = {}  # type: Offsets
+    accepted: Offsets = {}
     for topic in request.topics:
         name = topic.name or names.get(topic.topic_id, "")
         results = _accept(cluster, name, topic.partitions, code, error, accepted)
@@ -104,8 +108,7 @@ def handle_txn_offset_commit(broker, call, error):
     return txn_offset_commit.TxnOffsetCommitResponse(topics=topics)
 
 
-def _transaction_error(cluster, call):
-    # type: (ClusterState, Call[TxnOffsetCommitRequest]) -> int
+def _transaction_error(cluster: ClusterState, call: Call[TxnOffsetCommitRequest]) -> int:
     request = call.body
     transaction = cluster.transactional(call.body.transactional_id)
     code = transaction.producer_error((request.producer_id, request.producer_epoch))
@@ -116,23 +119,24 @@ def _transaction_error(cluster, call):
     return 0 if request.group_id in transaction.groups else codes.INVALID_TXN_STATE
 
 
-def handle_offset_fetch(broker, call, error):
-    # type: (BrokerNode, Call[OffsetFetchRequest], InjectedError) -> OffsetFetchResponse
+def handle_offset_fetch(
+    broker: BrokerNode, call: Call[OffsetFetchRequest], error: InjectedError
+) -> OffsetFetchResponse:
     if call.version >= 8:
         return offset_fetch.OffsetFetchResponse(groups=[_fetch(broker, call, error, each) for each in call.body.groups])
     result = _fetch(broker, call, error, call.body)
     return offset_fetch.OffsetFetchResponse(topics=result.topics, error_code=result.error_code)
 
 
-def _fetch(broker, call, error, wanted):
-    # type: (BrokerNode, Call[OffsetFetchRequest], InjectedError, Struct) -> offset_fetch.OffsetFetchResponseGroup
+def _fetch(
+    broker: BrokerNode, call: Call[OffsetFetchRequest], error: InjectedError, wanted: Struct
+) -> offset_fetch.OffsetFetchResponseGroup:
     group = broker.cluster.group(wanted.group_id, create=False)
     if group.group_type == "share":  # Its start offsets are not committed offsets.
         group = CoordinatedGroup()
     group_code = group_error(broker, wanted.group_id, 0 if error.code in PARTITION_ERRORS else error.request_code)
 
-    def committed(topic, partition):
-        # type: (str, int) -> offset_fetch.OffsetFetchResponsePartition
+    def committed(topic: str, partition: int) -> offset_fetch.OffsetFetchResponsePartition:
         tp = topic, partition
         code = group_code or error.code_for(*tp) or (0 if topic else codes.UNKNOWN_TOPIC_ID)
         code = code or (codes.UNSTABLE_OFFSET_COMMIT if call.body.require_stable and group.is_pending(tp) else 0)
@@ -156,8 +160,9 @@ def _fetch(broker, call, error, wanted):
     return offset_fetch.OffsetFetchResponseGroup(group_id=wanted.group_id, topics=topics, error_code=group_code)
 
 
-def _select(cluster, group, topics):
-    # type: (ClusterState, CoordinatedGroup, Optional[List[Struct]]) -> List[Tuple[str, bytes, List[int]]]
+def _select(
+    cluster: ClusterState, group: CoordinatedGroup, topics: list[Struct] | None
+) -> list[tuple[str, bytes, list[int]]]:
     """Return the name, id and partitions of the requested topics. None selects all with committed offsets."""
     if topics is None:
         by_topic = itertools.groupby(sorted(group.offsets), lambda tp: tp[0])
@@ -166,8 +171,9 @@ def _select(cluster, group, topics):
     return [(each.name or names.get(each.topic_id, ""), each.topic_id, each.partition_indexes) for each in topics]
 
 
-def handle_offset_delete(broker, call, error):
-    # type: (BrokerNode, Call[OffsetDeleteRequest], InjectedError) -> OffsetDeleteResponse
+def handle_offset_delete(
+    broker: BrokerNode, call: Call[OffsetDeleteRequest], error: InjectedError
+) -> OffsetDeleteResponse:
     cluster = broker.cluster
     request = call.body
     topics = []

@@ -1,31 +1,29 @@
 """Topic, broker and group configs: DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources."""
 
 import collections
+from collections.abc import Callable, Mapping
+from typing import Any
 
 from kiel.protocol import alter_configs, describe_configs, incremental_alter_configs, list_config_resources
 from kiel.testing.state import broker_configs, configs
 from kiel.testing.state.broker_configs import CLUSTER_SOURCE, DEFAULT_SOURCE, STATIC_SOURCE, Synonym
 from kiel.testing.state.errors import ApiError, attempt, codes
+lazy from kiel.protocol.alter_configs import AlterConfigsRequest, AlterConfigsResponse
+lazy from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResponse
+lazy from kiel.protocol.incremental_alter_configs import (
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+)
+lazy from kiel.protocol.list_config_resources import (
+    ListConfigResourcesRequest,
+    ListConfigResourcesResponse,
+)
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.cluster import BrokerNode
+lazy from kiel.testing.state.errors import InjectedError
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, List, Mapping, Optional, Union  # noqa: F401
-
-    from kiel.protocol.alter_configs import AlterConfigsRequest, AlterConfigsResponse  # noqa: F401
-    from kiel.protocol.describe_configs import DescribeConfigsRequest, DescribeConfigsResponse  # noqa: F401
-    from kiel.protocol.incremental_alter_configs import (  # noqa: F401
-        IncrementalAlterConfigsRequest,
-        IncrementalAlterConfigsResponse,
-    )
-    from kiel.protocol.list_config_resources import (  # noqa: F401
-        ListConfigResourcesRequest,
-        ListConfigResourcesResponse,
-    )
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
-
-    AlterRequest = Union[AlterConfigsRequest, IncrementalAlterConfigsRequest]
-    AlterResource = Union[alter_configs.AlterConfigsResource, incremental_alter_configs.AlterConfigsResource]
+type AlterRequest = AlterConfigsRequest | IncrementalAlterConfigsRequest
+type AlterResource = alter_configs.AlterConfigsResource | incremental_alter_configs.AlterConfigsResource
 
 # Resource types
 TOPIC = 2
@@ -41,34 +39,29 @@ SET, DELETE, APPEND, SUBTRACT = range(4)
 ConfigEntry = collections.namedtuple("ConfigEntry", ("config_type", "read_only", "synonyms"))
 
 
-class ConfigResource(object):
+class ConfigResource:
     """A topic, broker or group as one broker sees it. ``overrides`` holds the configs that requests have set."""
 
-    def __init__(self, broker, name, overrides):
-        # type: (BrokerNode, str, Mapping[str, str]) -> None
+    def __init__(self, broker: BrokerNode, name: str, overrides: Mapping[str, str]) -> None:
         self.overrides = overrides
         self._broker = broker
         self._cluster = broker.cluster
         self._name = name
 
-    def entries(self):
-        # type: () -> Dict[str, ConfigEntry]
+    def entries(self) -> dict[str, ConfigEntry]:
         raise NotImplementedError
 
-    def replace(self, overrides, validate_only):
-        # type: (Mapping[str, Optional[str]], bool) -> None
+    def replace(self, overrides: Mapping[str, str | None], validate_only: bool) -> None:
         """Replace all overrides, or raise ApiError."""
         raise NotImplementedError
 
-    def changeable(self):
-        # type: () -> Dict[str, ConfigEntry]
+    def changeable(self) -> dict[str, ConfigEntry]:
         """Return the entries whose values APPEND and SUBTRACT start from."""
         return self.entries()
 
 
 class TopicResource(ConfigResource):
-    def entries(self):
-        # type: () -> Dict[str, ConfigEntry]
+    def entries(self) -> dict[str, ConfigEntry]:
         return {
             name: ConfigEntry(
                 definition.config_type, False, self._cluster.topic_synonyms(self.overrides, name, self._broker.node_id)
@@ -76,23 +69,20 @@ class TopicResource(ConfigResource):
             for name, definition in configs.TOPIC.items()
         }
 
-    def replace(self, overrides, validate_only):
-        # type: (Mapping[str, Optional[str]], bool) -> None
+    def replace(self, overrides: Mapping[str, str | None], validate_only: bool) -> None:
         valid = configs.validate(overrides, configs.TOPIC, "topic")
         if not validate_only:
             self._cluster.topic_configs[self._name] = valid
 
 
 class GroupResource(ConfigResource):
-    def entries(self):
-        # type: () -> Dict[str, ConfigEntry]
+    def entries(self) -> dict[str, ConfigEntry]:
         return {
             name: ConfigEntry(definition.config_type, False, self._cluster.group_synonyms(self._name, name))
             for name, definition in configs.GROUP.items()
         }
 
-    def replace(self, overrides, validate_only):
-        # type: (Mapping[str, Optional[str]], bool) -> None
+    def replace(self, overrides: Mapping[str, str | None], validate_only: bool) -> None:
         valid = self._cluster.broker_configs.validate_group(overrides)
         if not validate_only:
             self._cluster.group_configs[self._name] = valid
@@ -101,15 +91,13 @@ class GroupResource(ConfigResource):
 class BrokerResource(ConfigResource):
     """The broker itself, or the cluster-wide defaults if the name is empty."""
 
-    def __init__(self, broker, name):
-        # type: (BrokerNode, str) -> None
+    def __init__(self, broker: BrokerNode, name: str) -> None:
         if name not in ("", str(broker.node_id)):
             raise ApiError(codes.INVALID_REQUEST, "Broker %d cannot respond for broker %s." % (broker.node_id, name))
         self._id = broker.node_id if name else None
-        super(BrokerResource, self).__init__(broker, name, broker.cluster.broker_configs.dynamic.get(self._id, {}))
+        super().__init__(broker, name, broker.cluster.broker_configs.dynamic.get(self._id, {}))
 
-    def entries(self):
-        # type: () -> Dict[str, ConfigEntry]
+    def entries(self) -> dict[str, ConfigEntry]:
         if self._id is not None:
             return dict(self.changeable(), **self._identity())
         return {
@@ -117,8 +105,7 @@ class BrokerResource(ConfigResource):
             for name, value in self.overrides.items()
         }
 
-    def changeable(self):
-        # type: () -> Dict[str, ConfigEntry]
+    def changeable(self) -> dict[str, ConfigEntry]:
         return {
             name: ConfigEntry(
                 each.config_type, name not in broker_configs.DYNAMIC, self._cluster.broker_synonyms(name, self._id)
@@ -126,8 +113,7 @@ class BrokerResource(ConfigResource):
             for name, each in broker_configs.BROKER.items()
         }
 
-    def _identity(self):
-        # type: () -> Dict[str, ConfigEntry]
+    def _identity(self) -> dict[str, ConfigEntry]:
         broker = self._broker
         values = (
             ("advertised.listeners", configs.LIST, _listener(*broker.endpoint)),
@@ -141,20 +127,17 @@ class BrokerResource(ConfigResource):
             for name, kind, value in values
         }
 
-    def replace(self, overrides, validate_only):
-        # type: (Mapping[str, Optional[str]], bool) -> None
+    def replace(self, overrides: Mapping[str, str | None], validate_only: bool) -> None:
         valid = broker_configs.validate_dynamic(overrides)
         if not validate_only:
             self._cluster.broker_configs.dynamic[self._id] = valid
 
 
-def _listener(host, port):
-    # type: (str, int) -> str
+def _listener(host: str, port: int) -> str:
     return "PLAINTEXT://%s:%d" % ("[%s]" % host if ":" in host else host, port)
 
 
-def _resource(broker, resource_type, name):
-    # type: (BrokerNode, int, str) -> ConfigResource
+def _resource(broker: BrokerNode, resource_type: int, name: str) -> ConfigResource:
     cluster = broker.cluster
     if resource_type == BROKER:
         return BrokerResource(broker, name)
@@ -166,8 +149,9 @@ def _resource(broker, resource_type, name):
     raise ApiError(codes.INVALID_REQUEST, "EmbeddedCluster has configs only for brokers, topics and named groups.")
 
 
-def handle_describe_configs(broker, call, error):
-    # type: (BrokerNode, Call[DescribeConfigsRequest], InjectedError) -> DescribeConfigsResponse
+def handle_describe_configs(
+    broker: BrokerNode, call: Call[DescribeConfigsRequest], error: InjectedError
+) -> DescribeConfigsResponse:
     results = []
     for each in call.body.resources:
         fields = attempt(error.code_for(each.resource_name), _describe, broker, call, each)
@@ -176,8 +160,9 @@ def handle_describe_configs(broker, call, error):
     return describe_configs.DescribeConfigsResponse(results=results)
 
 
-def _describe(broker, call, wanted):
-    # type: (BrokerNode, Call[DescribeConfigsRequest], describe_configs.DescribeConfigsResource) -> Dict[str, Any]
+def _describe(
+    broker: BrokerNode, call: Call[DescribeConfigsRequest], wanted: describe_configs.DescribeConfigsResource
+) -> dict[str, Any]:
     results = []
     for name, entry in sorted(_resource(broker, wanted.resource_type, wanted.resource_name).entries().items()):
         if wanted.configuration_keys and name not in wanted.configuration_keys:
@@ -199,26 +184,26 @@ def _describe(broker, call, wanted):
     return {"configs": results}
 
 
-def handle_alter_configs(broker, call, error):
-    # type: (BrokerNode, Call[AlterConfigsRequest], InjectedError) -> AlterConfigsResponse
+def handle_alter_configs(
+    broker: BrokerNode, call: Call[AlterConfigsRequest], error: InjectedError
+) -> AlterConfigsResponse:
     return alter_configs.AlterConfigsResponse(responses=_alter_each(broker, call.body, error, _replaced))
 
 
-def handle_incremental_alter_configs(broker, call, error):
-    # type: (BrokerNode, Call[IncrementalAlterConfigsRequest], InjectedError) -> IncrementalAlterConfigsResponse
+def handle_incremental_alter_configs(
+    broker: BrokerNode, call: Call[IncrementalAlterConfigsRequest], error: InjectedError
+) -> IncrementalAlterConfigsResponse:
     responses = _alter_each(broker, call.body, error, _updated)
     return incremental_alter_configs.IncrementalAlterConfigsResponse(responses=responses)
 
 
 def _alter_each(
-    broker,  # type: BrokerNode
-    request,  # type: AlterRequest
-    error,  # type: InjectedError
-    new_overrides,  # type: Callable[[ConfigResource, AlterResource], Dict[str, str]]
-):
-    # type: (...) -> List[incremental_alter_configs.AlterConfigsResourceResponse]
-    def alter(wanted):
-        # type: (AlterResource) -> None
+    broker: BrokerNode,
+    request: AlterRequest,
+    error: InjectedError,
+    new_overrides: Callable[[ConfigResource, AlterResource], dict[str, str]],
+) -> list[incremental_alter_configs.AlterConfigsResourceResponse]:
+    def alter(wanted: AlterResource) -> None:
         if len({change.name for change in wanted.configs}) < len(wanted.configs):
             raise ApiError(codes.INVALID_REQUEST, "A request must name each config of a resource only once.")
         resource = _resource(broker, wanted.resource_type, wanted.resource_name)
@@ -232,20 +217,17 @@ def _alter_each(
     return results
 
 
-def _value(name, value):
-    # type: (str, Optional[str]) -> str
+def _value(name: str, value: str | None) -> str:
     if value is None:
         raise ApiError(codes.INVALID_REQUEST, "%s needs a value." % name)
     return value
 
 
-def _replaced(resource, wanted):
-    # type: (ConfigResource, AlterResource) -> Dict[str, str]
+def _replaced(resource: ConfigResource, wanted: AlterResource) -> dict[str, str]:
     return {change.name: _value(change.name, change.value) for change in wanted.configs}
 
 
-def _updated(resource, wanted):
-    # type: (ConfigResource, AlterResource) -> Dict[str, str]
+def _updated(resource: ConfigResource, wanted: AlterResource) -> dict[str, str]:
     overrides = dict(resource.overrides)
     for change in wanted.configs:
         name = change.name
@@ -269,8 +251,9 @@ def _updated(resource, wanted):
     return overrides
 
 
-def handle_list_config_resources(broker, call, error):
-    # type: (BrokerNode, Call[ListConfigResourcesRequest], InjectedError) -> ListConfigResourcesResponse
+def handle_list_config_resources(
+    broker: BrokerNode, call: Call[ListConfigResourcesRequest], error: InjectedError
+) -> ListConfigResourcesResponse:
     cluster = broker.cluster
     names = {
         TOPIC: sorted(cluster.topics),

@@ -3,6 +3,8 @@
 import itertools
 import re
 import uuid
+from collections.abc import Iterable
+from typing import Any
 
 from kiel.protocol import consumer_group_describe as describe
 from kiel.protocol import consumer_group_heartbeat as heartbeat
@@ -10,33 +12,29 @@ from kiel.testing.apis.groups import group_error
 from kiel.testing.state.assignors import ASSIGNORS
 from kiel.testing.state.consumer_group import JOIN, STATIC_LEAVE, ConsumerProtocolGroup, anchored, has_subscription
 from kiel.testing.state.errors import ApiError, attempt, codes
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterable, List, Tuple  # noqa: F401
-
-    from kiel.protocol.consumer_group_describe import (  # noqa: F401
-        ConsumerGroupDescribeRequest,
-        ConsumerGroupDescribeResponse,
-    )
-    from kiel.protocol.consumer_group_heartbeat import (  # noqa: F401
-        ConsumerGroupHeartbeatRequest,
-        ConsumerGroupHeartbeatResponse,
-    )
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
+lazy from kiel.protocol.consumer_group_describe import (
+    ConsumerGroupDescribeRequest,
+    ConsumerGroupDescribeResponse,
+)
+lazy from kiel.protocol.consumer_group_heartbeat import (
+    ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse,
+)
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.cluster import BrokerNode, ClusterState
+lazy from kiel.testing.state.errors import InjectedError
 
 CONSUMER_MEMBER_TYPE = 1
 
 
-def handle_consumer_group_heartbeat(broker, call, error):
-    # type: (BrokerNode, Call[ConsumerGroupHeartbeatRequest], InjectedError) -> ConsumerGroupHeartbeatResponse
+def handle_consumer_group_heartbeat(
+    broker: BrokerNode, call: Call[ConsumerGroupHeartbeatRequest], error: InjectedError
+) -> ConsumerGroupHeartbeatResponse:
     code = group_error(broker, call.body.group_id, error.code, call.body.member_id)
     return heartbeat.ConsumerGroupHeartbeatResponse(**attempt(code, _heartbeat, broker.cluster, call))
 
 
-def _heartbeat(cluster, call):
-    # type: (ClusterState, Call[ConsumerGroupHeartbeatRequest]) -> Dict[str, Any]
+def _heartbeat(cluster: ClusterState, call: Call[ConsumerGroupHeartbeatRequest]) -> dict[str, Any]:
     request = call.body
     name = call.body.group_id
     if call.version == 0 and request.member_epoch == JOIN:
@@ -51,8 +49,7 @@ def _heartbeat(cluster, call):
     return fields
 
 
-def _validate(request):
-    # type: (ConsumerGroupHeartbeatRequest) -> None
+def _validate(request: ConsumerGroupHeartbeatRequest) -> None:
     if not request.group_id or not request.member_id:
         raise ApiError(codes.INVALID_REQUEST, "The group id and the member id must not be empty.")
     if request.member_epoch < STATIC_LEAVE or (request.member_epoch == STATIC_LEAVE and not request.instance_id):
@@ -68,8 +65,7 @@ def _validate(request):
         raise ApiError(codes.INVALID_REGULAR_EXPRESSION, str(error))
 
 
-def _group(cluster, name):
-    # type: (ClusterState, str) -> ConsumerProtocolGroup
+def _group(cluster: ClusterState, name: str) -> ConsumerProtocolGroup:
     group = cluster.groups.get(name)
     if group is None:
         raise ApiError(codes.GROUP_ID_NOT_FOUND, "Group %s does not exist." % name)
@@ -79,14 +75,14 @@ def _group(cluster, name):
     return group
 
 
-def _by_topic(partitions):
-    # type: (Iterable[Tuple[bytes, int]]) -> List[Dict[str, Any]]
+def _by_topic(partitions: Iterable[tuple[bytes, int]]) -> list[dict[str, Any]]:
     grouped = itertools.groupby(sorted(partitions), lambda tp: tp[0])
     return [dict(topic_id=topic_id, partitions=[number for _, number in tps]) for topic_id, tps in grouped]
 
 
-def handle_consumer_group_describe(broker, call, error):
-    # type: (BrokerNode, Call[ConsumerGroupDescribeRequest], InjectedError) -> ConsumerGroupDescribeResponse
+def handle_consumer_group_describe(
+    broker: BrokerNode, call: Call[ConsumerGroupDescribeRequest], error: InjectedError
+) -> ConsumerGroupDescribeResponse:
     groups = [
         describe.DescribedGroup(
             group_id=name, **attempt(group_error(broker, name, error.code_for(name)), _describe, broker, name)
@@ -96,13 +92,11 @@ def handle_consumer_group_describe(broker, call, error):
     return describe.ConsumerGroupDescribeResponse(groups=groups)
 
 
-def _describe(broker, name):
-    # type: (BrokerNode, str) -> Dict[str, Any]
+def _describe(broker: BrokerNode, name: str) -> dict[str, Any]:
     group = _group(broker.cluster, name)
     names = broker.cluster.names_by_id()
 
-    def assignment(partitions):
-        # type: (Iterable[Tuple[bytes, int]]) -> describe.Assignment
+    def assignment(partitions: Iterable[tuple[bytes, int]]) -> describe.Assignment:
         topics = _by_topic(tp for tp in partitions if tp[0] in names)
         return describe.Assignment(
             topic_partitions=[describe.TopicPartitions(topic_name=names[each["topic_id"]], **each) for each in topics]

@@ -1,31 +1,30 @@
 """Discovery: ApiVersions, Metadata, DescribeTopicPartitions and FindCoordinator."""
 
+from typing import Any
+
 from kiel.protocol import api_versions, coordinator, metadata
 from kiel.protocol import describe_topic_partitions as describe
 from kiel.testing.state.cluster import check_topic_name
 from kiel.testing.state.errors import attempt, codes
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Set  # noqa: F401
-
-    from kiel.protocol.api_versions import ApiVersionsRequest, ApiVersionsResponse  # noqa: F401
-    from kiel.protocol.coordinator import GroupCoordinatorRequest, GroupCoordinatorResponse  # noqa: F401
-    from kiel.protocol.describe_topic_partitions import (  # noqa: F401
-        DescribeTopicPartitionsRequest,
-        DescribeTopicPartitionsResponse,
-    )
-    from kiel.protocol.metadata import MetadataRequest, MetadataResponse  # noqa: F401
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.server import BrokerServer  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
+lazy from kiel.protocol.api_versions import ApiVersionsRequest, ApiVersionsResponse
+lazy from kiel.protocol.coordinator import GroupCoordinatorRequest, GroupCoordinatorResponse
+lazy from kiel.protocol.describe_topic_partitions import (
+    DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse,
+)
+lazy from kiel.protocol.metadata import MetadataRequest, MetadataResponse
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.server import BrokerServer
+lazy from kiel.testing.state.cluster import BrokerNode, ClusterState
+lazy from kiel.testing.state.errors import InjectedError
 
 # A bit for each ACL operation that applies to topics. Without an authorizer, a client may use them all.
 TOPIC_OPERATIONS = 0b110111111000
 
 
-def handle_api_versions(broker, call, error):
-    # type: (BrokerServer, Call[ApiVersionsRequest], InjectedError) -> ApiVersionsResponse
+def handle_api_versions(
+    broker: BrokerServer, call: Call[ApiVersionsRequest], error: InjectedError
+) -> ApiVersionsResponse:
     features = sorted(broker.cluster.features.items())
     ranges = [(key, broker.versions.get(str(request.api))) for key, request in sorted(broker.request_classes.items())]
     return api_versions.ApiVersionsResponse(
@@ -46,8 +45,7 @@ def handle_api_versions(broker, call, error):
     )
 
 
-def handle_metadata(broker, call, error):
-    # type: (BrokerNode, Call[MetadataRequest], InjectedError) -> MetadataResponse
+def handle_metadata(broker: BrokerNode, call: Call[MetadataRequest], error: InjectedError) -> MetadataResponse:
     cluster = broker.cluster
     request = call.body
     wanted = request.topics
@@ -78,14 +76,12 @@ def handle_metadata(broker, call, error):
     )
 
 
-def _endpoint(broker):
-    # type: (BrokerNode) -> Dict[str, Any]
+def _endpoint(broker: BrokerNode) -> dict[str, Any]:
     host, port = broker.endpoint
     return dict(node_id=broker.node_id, host=host, port=port)
 
 
-def _partition(cluster, topic, partition, live):
-    # type: (ClusterState, str, int, Set[int]) -> Dict[str, Any]
+def _partition(cluster: ClusterState, topic: str, partition: int, live: set[int]) -> dict[str, Any]:
     leader = cluster.topics[topic][partition]
     replicas = cluster.replicas(topic, partition)
     return dict(
@@ -99,8 +95,9 @@ def _partition(cluster, topic, partition, live):
     )
 
 
-def handle_describe_topic_partitions(broker, call, error):
-    # type: (BrokerNode, Call[DescribeTopicPartitionsRequest], InjectedError) -> DescribeTopicPartitionsResponse
+def handle_describe_topic_partitions(
+    broker: BrokerNode, call: Call[DescribeTopicPartitionsRequest], error: InjectedError
+) -> DescribeTopicPartitionsResponse:
     """Return one page of partitions, ordered by topic name. Unlike Metadata, this never creates a topic."""
     cluster = broker.cluster
     request = call.body
@@ -140,13 +137,13 @@ def handle_describe_topic_partitions(broker, call, error):
     return describe.DescribeTopicPartitionsResponse(topics=topics, next_cursor=next_cursor)
 
 
-def handle_find_coordinator(broker, call, error):
-    # type: (BrokerNode, Call[GroupCoordinatorRequest], InjectedError) -> GroupCoordinatorResponse
+def handle_find_coordinator(
+    broker: BrokerNode, call: Call[GroupCoordinatorRequest], error: InjectedError
+) -> GroupCoordinatorResponse:
     cluster = broker.cluster
     request = call.body
 
-    def find(key):
-        # type: (str) -> Dict[str, Any]
+    def find(key: str) -> dict[str, Any]:
         found = cluster.broker(cluster.coordinator_id(request.key_type, key))
         code = error.code or (0 if found in cluster.live_brokers() else codes.COORDINATOR_NOT_AVAILABLE)
         return dict(error_code=code, node_id=-1, port=-1) if code or found is None else _endpoint(found)

@@ -6,28 +6,27 @@ All replicas of a partition share one log, so every running replica is in sync a
 from kiel.protocol import alter_partition_reassignments as alter
 from kiel.protocol import elect_leaders, list_partition_reassignments
 from kiel.testing.state.errors import ApiError, attempt, codes
-
-if False:  # Python 2.7 has no typing module.
-    from kiel.protocol.alter_partition_reassignments import (  # noqa: F401
-        AlterPartitionReassignmentsRequest,
-        AlterPartitionReassignmentsResponse,
-    )
-    from kiel.protocol.elect_leaders import ElectLeadersRequest, ElectLeadersResponse  # noqa: F401
-    from kiel.protocol.list_partition_reassignments import (  # noqa: F401
-        ListPartitionReassignmentsRequest,
-        ListPartitionReassignmentsResponse,
-    )
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
+lazy from kiel.protocol.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse,
+)
+lazy from kiel.protocol.elect_leaders import ElectLeadersRequest, ElectLeadersResponse
+lazy from kiel.protocol.list_partition_reassignments import (
+    ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse,
+)
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.cluster import BrokerNode, ClusterState
+lazy from kiel.testing.state.errors import InjectedError
 
 # Election types
 PREFERRED = 0
 UNCLEAN = 1
 
 
-def handle_elect_leaders(broker, call, error):
-    # type: (BrokerNode, Call[ElectLeadersRequest], InjectedError) -> ElectLeadersResponse
+def handle_elect_leaders(
+    broker: BrokerNode, call: Call[ElectLeadersRequest], error: InjectedError
+) -> ElectLeadersResponse:
     cluster = broker.cluster
     request = call.body
     selects_all = request.topic_partitions is None
@@ -46,8 +45,7 @@ def handle_elect_leaders(broker, call, error):
     return elect_leaders.ElectLeadersResponse(replica_election_results=topics)
 
 
-def _elect(cluster, topic, partition, election_type):
-    # type: (ClusterState, str, int, int) -> None
+def _elect(cluster: ClusterState, topic: str, partition: int, election_type: int) -> None:
     if election_type not in (PREFERRED, UNCLEAN):
         raise ApiError(codes.INVALID_REQUEST, "Election type %d is unknown." % election_type)
     cluster.require(topic, partition)
@@ -64,8 +62,9 @@ def _elect(cluster, topic, partition, election_type):
     cluster.changed.notify_all()
 
 
-def handle_alter_partition_reassignments(broker, call, error):
-    # type: (BrokerNode, Call[AlterPartitionReassignmentsRequest], InjectedError) -> AlterPartitionReassignmentsResponse
+def handle_alter_partition_reassignments(
+    broker: BrokerNode, call: Call[AlterPartitionReassignmentsRequest], error: InjectedError
+) -> AlterPartitionReassignmentsResponse:
     may_resize = call.body.allow_replication_factor_change
     topics = []
     for topic in call.body.topics:
@@ -80,8 +79,7 @@ def handle_alter_partition_reassignments(broker, call, error):
     )
 
 
-def _reassign(cluster, topic, wanted, may_resize):
-    # type: (ClusterState, str, alter.ReassignablePartition, bool) -> None
+def _reassign(cluster: ClusterState, topic: str, wanted: alter.ReassignablePartition, may_resize: bool) -> None:
     partition = wanted.partition_index
     cluster.require(topic, partition)
     if wanted.replicas is None:
@@ -92,8 +90,9 @@ def _reassign(cluster, topic, wanted, may_resize):
     cluster.reassign(topic, partition, wanted.replicas)
 
 
-def handle_list_partition_reassignments(broker, call, error):
-    # type: (BrokerNode, Call[ListPartitionReassignmentsRequest], InjectedError) -> ListPartitionReassignmentsResponse
+def handle_list_partition_reassignments(
+    broker: BrokerNode, call: Call[ListPartitionReassignmentsRequest], error: InjectedError
+) -> ListPartitionReassignmentsResponse:
     return list_partition_reassignments.ListPartitionReassignmentsResponse(error_code=error.code, error_message=None)
 
 

@@ -2,27 +2,25 @@
 
 import datetime
 import itertools
+from collections.abc import Generator, Iterator
+from typing import Any
 
 from tornado import gen
 
 from kiel import clock
 from kiel.protocol import fetch, list_offsets, offset_for_leader_epoch
 from kiel.testing.state.errors import ApiError, codes
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Generator, Iterator, Tuple  # noqa: F401
-
-    from kiel.protocol.fetch import FetchRequest  # noqa: F401
-    from kiel.protocol.list_offsets import OffsetRequest, OffsetResponse  # noqa: F401
-    from kiel.protocol.offset_for_leader_epoch import (  # noqa: F401
-        OffsetForLeaderEpochRequest,
-        OffsetForLeaderEpochResponse,
-    )
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
-    from kiel.testing.state.fetch_sessions import CachedFetch, Key  # noqa: F401
-    from kiel.testing.state.log import PartitionLog  # noqa: F401
+lazy from kiel.protocol.fetch import FetchRequest
+lazy from kiel.protocol.list_offsets import OffsetRequest, OffsetResponse
+lazy from kiel.protocol.offset_for_leader_epoch import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
+)
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.cluster import BrokerNode
+lazy from kiel.testing.state.errors import InjectedError
+lazy from kiel.testing.state.fetch_sessions import CachedFetch, Key
+lazy from kiel.testing.state.log import PartitionLog
 
 # Special timestamps in ListOffsets
 MAX_TIMESTAMP = -3
@@ -30,8 +28,7 @@ EARLIEST_LOCAL = -4
 
 
 @gen.coroutine
-def handle_fetch(broker, call, error):
-    # type: (BrokerNode, Call[FetchRequest], InjectedError) -> Generator[Any, Any, None]
+def handle_fetch(broker: BrokerNode, call: Call[FetchRequest], error: InjectedError) -> Generator[Any, Any]:
     """Respond once there is an error or `min_bytes` of records, or after `max_wait_ms`."""
     deadline = clock.now() + call.body.max_wait_ms / 1000.0
     try:
@@ -58,8 +55,9 @@ def handle_fetch(broker, call, error):
     return fetch.FetchResponse(session_id=session.id, responses=topics)
 
 
-def _read(broker, call, error, session):
-    # type: (BrokerNode, Call[FetchRequest], InjectedError, CachedFetch) -> Iterator[Tuple[Key, fetch.PartitionData]]
+def _read(
+    broker: BrokerNode, call: Call[FetchRequest], error: InjectedError, session: CachedFetch
+) -> Iterator[tuple[Key, fetch.PartitionData]]:
     """Yield (session key, PartitionData) for the partitions that have something new to report."""
     cluster = broker.cluster
     request = call.body
@@ -78,7 +76,7 @@ def _read(broker, call, error, session):
             yield key, fetch.PartitionData(partition_index=partition, error_code=code, high_watermark=-1, records=b"")
             continue
         log = cluster.log(topic, partition)
-        fields = {}  # type: Dict[str, Any]
+        fields: dict[str, Any] = {}
         if not log.start <= offset <= log.end:
             fields["error_code"] = codes.OFFSET_OUT_OF_RANGE
         elif replica != broker.node_id == cluster.topics[topic][partition]:
@@ -91,8 +89,9 @@ def _read(broker, call, error, session):
             yield key, fetch.PartitionData(partition_index=partition, **fields)
 
 
-def _read_log(log, call, offset, max_bytes, at_least_one):
-    # type: (PartitionLog, Call[FetchRequest], int, int, bool) -> Dict[str, Any]
+def _read_log(
+    log: PartitionLog, call: Call[FetchRequest], offset: int, max_bytes: int, at_least_one: bool
+) -> dict[str, Any]:
     read_committed = call.body.isolation_level
     data, end = log.read(offset, log.visible_end(read_committed), max_bytes, at_least_one, call.version < 3)
     if not data:
@@ -104,10 +103,8 @@ def _read_log(log, call, offset, max_bytes, at_least_one):
     return dict(records=data, aborted_transactions=aborted)
 
 
-def handle_list_offsets(broker, call, error):
-    # type: (BrokerNode, Call[OffsetRequest], InjectedError) -> OffsetResponse
-    def look_up(topic, wanted):
-        # type: (str, list_offsets.ListOffsetsPartition) -> list_offsets.ListOffsetsPartitionResponse
+def handle_list_offsets(broker: BrokerNode, call: Call[OffsetRequest], error: InjectedError) -> OffsetResponse:
+    def look_up(topic: str, wanted: list_offsets.ListOffsetsPartition) -> list_offsets.ListOffsetsPartitionResponse:
         partition = wanted.partition_index
         code = error.code_for(topic, partition) or broker.partition_error(topic, partition, wanted.current_leader_epoch)
         fields = {} if code else _find_offset(broker.cluster.log(topic, partition), call, wanted.timestamp)
@@ -123,8 +120,7 @@ def handle_list_offsets(broker, call, error):
     )
 
 
-def _find_offset(log, call, target):
-    # type: (PartitionLog, Call[OffsetRequest], int) -> Dict[str, Any]
+def _find_offset(log: PartitionLog, call: Call[OffsetRequest], target: int) -> dict[str, Any]:
     end = log.visible_end(call.body.isolation_level)
     if target >= 0 or target == MAX_TIMESTAMP:
         timestamp, offset = log.find_timestamp(target if target >= 0 else log.max_timestamp(), end)
@@ -138,10 +134,12 @@ def _find_offset(log, call, target):
     return dict(timestamp=timestamp, offset=offset, leader_epoch=epoch)
 
 
-def handle_offset_for_leader_epoch(broker, call, error):
-    # type: (BrokerNode, Call[OffsetForLeaderEpochRequest], InjectedError) -> OffsetForLeaderEpochResponse
-    def end_of_epoch(topic, wanted):
-        # type: (str, offset_for_leader_epoch.OffsetForLeaderPartition) -> offset_for_leader_epoch.EpochEndOffset
+def handle_offset_for_leader_epoch(
+    broker: BrokerNode, call: Call[OffsetForLeaderEpochRequest], error: InjectedError
+) -> OffsetForLeaderEpochResponse:
+    def end_of_epoch(
+        topic: str, wanted: offset_for_leader_epoch.OffsetForLeaderPartition
+    ) -> offset_for_leader_epoch.EpochEndOffset:
         partition = wanted.partition
         code = error.code_for(topic, partition) or broker.partition_error(topic, partition, wanted.current_leader_epoch)
         epoch, end = (-1, -1) if code else broker.cluster.log(topic, partition).end_of(wanted.leader_epoch)

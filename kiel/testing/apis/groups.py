@@ -3,19 +3,14 @@
 from kiel.protocol import delete_groups, list_groups
 from kiel.protocol.coordinator import GROUP
 from kiel.testing.state.errors import codes
-
-if False:  # Python 2.7 has no typing module.
-    from typing import List  # noqa: F401
-
-    from kiel.protocol.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse  # noqa: F401
-    from kiel.protocol.list_groups import ListGroupsRequest, ListGroupsResponse  # noqa: F401
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
+lazy from kiel.protocol.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
+lazy from kiel.protocol.list_groups import ListGroupsRequest, ListGroupsResponse
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.cluster import BrokerNode
+lazy from kiel.testing.state.errors import InjectedError
 
 
-def group_error(broker, group_id, injected, member_id=""):
-    # type: (BrokerNode, str, int, str) -> int
+def group_error(broker: BrokerNode, group_id: str, injected: int, member_id: str = "") -> int:
     """Return the injected error code, NOT_COORDINATOR or 0."""
     if injected == codes.UNKNOWN_MEMBER_ID:
         # The client abandons this id. The next rebalance would otherwise wait for its session to expire.
@@ -23,8 +18,7 @@ def group_error(broker, group_id, injected, member_id=""):
     return injected or broker.coordinator_error(GROUP, group_id)
 
 
-def handle_list_groups(broker, call, error):
-    # type: (BrokerNode, Call[ListGroupsRequest], InjectedError) -> ListGroupsResponse
+def handle_list_groups(broker: BrokerNode, call: Call[ListGroupsRequest], error: InjectedError) -> ListGroupsResponse:
     groups = [
         list_groups.ListedGroup(
             group_id=name, protocol_type=group.protocol_type, group_state=group.state_name, group_type=group.group_type
@@ -37,13 +31,13 @@ def handle_list_groups(broker, call, error):
     return list_groups.ListGroupsResponse(error_code=error.code, groups=groups)
 
 
-def _matches(value, accepted):
-    # type: (str, List[str]) -> bool
+def _matches(value: str, accepted: list[str]) -> bool:
     return not accepted or value.lower() in [each.lower() for each in accepted]
 
 
-def handle_delete_groups(broker, call, error):
-    # type: (BrokerNode, Call[DeleteGroupsRequest], InjectedError) -> DeleteGroupsResponse
+def handle_delete_groups(
+    broker: BrokerNode, call: Call[DeleteGroupsRequest], error: InjectedError
+) -> DeleteGroupsResponse:
     groups = broker.cluster.groups
     results = []
     for name in call.body.groups_names:

@@ -1,5 +1,7 @@
 """Produce, which validates and appends batches, and DescribeProducers."""
 
+from typing import Any
+
 from kiel.exc import ProtocolError, UnsupportedCodecError
 from kiel.protocol import describe_producers, produce
 from kiel.protocol.leaders import LeaderIdAndEpoch
@@ -7,16 +9,12 @@ from kiel.protocol.records import Batch
 from kiel.testing.state import batch_format
 from kiel.testing.state.cluster import check_topic_name
 from kiel.testing.state.errors import ApiError, attempt, codes
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict  # noqa: F401
-
-    from kiel.protocol.describe_producers import DescribeProducersRequest, DescribeProducersResponse  # noqa: F401
-    from kiel.protocol.produce import ProduceRequest  # noqa: F401
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.batch_format import AnyBatch  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
+lazy from kiel.protocol.describe_producers import DescribeProducersRequest, DescribeProducersResponse
+lazy from kiel.protocol.produce import ProduceRequest
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.batch_format import AnyBatch
+lazy from kiel.testing.state.cluster import BrokerNode, ClusterState
+lazy from kiel.testing.state.errors import InjectedError
 
 # Produce versions
 RECORD_BATCHES = 3
@@ -27,8 +25,7 @@ ADDS_PARTITIONS = 12  # to the transaction (KIP-890)
 CLOSE_CONNECTION = object()
 
 
-def handle_produce(broker, call, error):
-    # type: (BrokerNode, Call[ProduceRequest], InjectedError) -> object
+def handle_produce(broker: BrokerNode, call: Call[ProduceRequest], error: InjectedError) -> object:
     topics = []
     failed = False
     for topic in call.body.topic_data:
@@ -48,15 +45,15 @@ def handle_produce(broker, call, error):
     return produce.ProduceResponse(responses=topics)
 
 
-def _current_leader(cluster, topic, partition):
-    # type: (ClusterState, str, int) -> Dict[str, Any]
+def _current_leader(cluster: ClusterState, topic: str, partition: int) -> dict[str, Any]:
     leader = cluster.topics.get(topic, {}).get(partition)
     epoch = cluster.epochs.get((topic, partition), 0)
     return {} if leader is None else dict(current_leader=LeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch))
 
 
-def _produce(cluster, call, topic, part):
-    # type: (ClusterState, Call[ProduceRequest], str, produce.PartitionProduceData) -> Dict[str, int]
+def _produce(
+    cluster: ClusterState, call: Call[ProduceRequest], topic: str, part: produce.PartitionProduceData
+) -> dict[str, int]:
     _check_acks(cluster, call.body.acks, topic, part.index)
     data = part.records.tobytes() if part.records else b""
     try:
@@ -75,8 +72,7 @@ def _produce(cluster, call, topic, part):
         raise ApiError(codes.UNSUPPORTED_COMPRESSION_TYPE, str(error))
 
 
-def _check_acks(cluster, acks, topic, partition):
-    # type: (ClusterState, int, str, int) -> None
+def _check_acks(cluster: ClusterState, acks: int, topic: str, partition: int) -> None:
     if acks not in (-1, 0, 1):
         raise ApiError(codes.INVALID_REQUIRED_ACKS)
     required = int(cluster.config(topic, "min.insync.replicas", partition))
@@ -85,8 +81,9 @@ def _check_acks(cluster, acks, topic, partition):
             raise ApiError(codes.NOT_ENOUGH_REPLICAS)
 
 
-def _check_transaction(cluster, call, topic, partition, batch):
-    # type: (ClusterState, Call[ProduceRequest], str, int, AnyBatch) -> None
+def _check_transaction(
+    cluster: ClusterState, call: Call[ProduceRequest], topic: str, partition: int, batch: AnyBatch
+) -> None:
     if call.body.transactional_id is None:
         raise ApiError(codes.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
     is_verified = cluster.broker_configs.is_enabled("transaction.partition.verification.enable")
@@ -104,8 +101,7 @@ def _check_transaction(cluster, call, topic, partition, batch):
         raise ApiError(codes.INVALID_TXN_STATE, "The partition was not added to the transaction.")
 
 
-def _check_timestamps(cluster, topic, partition, batch, now):
-    # type: (ClusterState, str, int, AnyBatch, int) -> None
+def _check_timestamps(cluster: ClusterState, topic: str, partition: int, batch: AnyBatch, now: int) -> None:
     if batch.max_timestamp - now > int(cluster.config(topic, "message.timestamp.after.max.ms", partition)):
         raise ApiError(codes.INVALID_TIMESTAMP, "A timestamp exceeds message.timestamp.after.max.ms.")
     oldest = now - int(cluster.config(topic, "message.timestamp.before.max.ms", partition))
@@ -113,8 +109,7 @@ def _check_timestamps(cluster, topic, partition, batch, now):
         raise ApiError(codes.INVALID_TIMESTAMP, "A timestamp exceeds message.timestamp.before.max.ms.")
 
 
-def append(cluster, topic, partition, data):
-    # type: (ClusterState, str, int, bytes) -> Dict[str, int]
+def append(cluster: ClusterState, topic: str, partition: int, data: bytes) -> dict[str, int]:
     """Apply the topic's configs and the memory limit, append `data`, and return the partition's response fields."""
     if max(map(len, batch_format.split(data))) > int(cluster.config(topic, "max.message.bytes", partition)):
         raise ApiError(codes.MESSAGE_TOO_LARGE)
@@ -137,8 +132,9 @@ def append(cluster, topic, partition, data):
     )
 
 
-def handle_describe_producers(broker, call, error):
-    # type: (BrokerNode, Call[DescribeProducersRequest], InjectedError) -> DescribeProducersResponse
+def handle_describe_producers(
+    broker: BrokerNode, call: Call[DescribeProducersRequest], error: InjectedError
+) -> DescribeProducersResponse:
     topics = []
     for topic in call.body.topics:
         partitions = [
@@ -151,8 +147,7 @@ def handle_describe_producers(broker, call, error):
     return describe_producers.DescribeProducersResponse(topics=topics)
 
 
-def _producers(broker, topic, partition):
-    # type: (BrokerNode, str, int) -> Dict[str, Any]
+def _producers(broker: BrokerNode, topic: str, partition: int) -> dict[str, Any]:
     check_topic_name(topic)
     broker.cluster.require(topic, partition)
     if broker.node_id not in broker.cluster.replicas(topic, partition):

@@ -2,6 +2,8 @@
 
 import collections
 import datetime
+from collections.abc import Generator
+from typing import Any
 
 from tornado import gen
 
@@ -9,52 +11,45 @@ from kiel import clock
 from kiel.protocol import errors, share_acknowledge, share_fetch
 from kiel.testing.apis.share_groups import share_group
 from kiel.testing.state.errors import ApiError, attempt, codes
+lazy from kiel.protocol.schema import Struct
+lazy from kiel.protocol.share_acknowledge import (
+    AcknowledgementBatch,
+    ShareAcknowledgeRequest,
+    ShareAcknowledgeResponse,
+)
+lazy from kiel.protocol.share_fetch import ShareFetchRequest
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.cluster import BrokerNode
+lazy from kiel.testing.state.errors import InjectedError
+lazy from kiel.testing.state.share_group import DeliveryWindow
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Deque, Dict, Generator, List, Set, Tuple, Type, Union  # noqa: F401
-
-    from kiel.protocol.schema import Struct  # noqa: F401
-    from kiel.protocol.share_acknowledge import (  # noqa: F401
-        AcknowledgementBatch,
-        ShareAcknowledgeRequest,
-        ShareAcknowledgeResponse,
-    )
-    from kiel.protocol.share_fetch import ShareFetchRequest  # noqa: F401
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
-    from kiel.testing.state.share_group import DeliveryWindow  # noqa: F401
-
-    Key = Tuple[bytes, int]  # topic id and partition
-    ShareRequest = Union[ShareFetchRequest, ShareAcknowledgeRequest]
+type Key = tuple[bytes, int]  # topic id and partition
+type ShareRequest = ShareFetchRequest | ShareAcknowledgeRequest
 
 OPEN = 0
 CLOSE = -1
 
 
-class BrokerShareSession(object):
+class BrokerShareSession:
     """A member's session at one broker. Closing it, or its ``connection``, releases the member's records."""
 
-    def __init__(self, broker, request):
-        # type: (BrokerNode, ShareRequest) -> None
+    def __init__(self, broker: BrokerNode, request: ShareRequest) -> None:
         self._broker = broker
         self._group_id = request.group_id
         self._member_id = request.member_id
         self.connection = 0
         self.epoch = 0
         self.is_closed = False
-        self.partitions = collections.deque()  # type: Deque[Key]
-        self._windows = set()  # type: Set[DeliveryWindow]
+        self.partitions: collections.deque[Key] = collections.deque()
+        self._windows: set[DeliveryWindow] = set()
 
-    def close(self):
-        # type: () -> None
+    def close(self) -> None:
         self.is_closed = True
         del self._broker.share_sessions[self._group_id, self._member_id]
         for window in self._windows:
             window.release(self._member_id)
 
-    def _window(self, key, error):
-        # type: (Key, InjectedError) -> DeliveryWindow
+    def _window(self, key: Key, error: InjectedError) -> DeliveryWindow:
         cluster = self._broker.cluster
         tp = cluster.names_by_id().get(key[0], ""), key[1]
         code = (error.code_for(*tp) or self._broker.partition_error(*tp)) if tp[0] else codes.UNKNOWN_TOPIC_ID
@@ -64,17 +59,14 @@ class BrokerShareSession(object):
         self._windows.add(window)
         return window
 
-    def acknowledge(self, request, error):
-        # type: (ShareRequest, InjectedError) -> Dict[Key, Dict[str, Any]]
-        def apply(key, batches):
-            # type: (Key, List[AcknowledgementBatch]) -> None
+    def acknowledge(self, request: ShareRequest, error: InjectedError) -> dict[Key, dict[str, Any]]:
+        def apply(key: Key, batches: list[AcknowledgementBatch]) -> None:
             self._window(key, error).acknowledge(self._member_id, batches)
 
         return {key: attempt(0, apply, key, batches) for key, batches in _named(request) if batches}
 
-    def acquire(self, request, error):
-        # type: (ShareRequest, InjectedError) -> Dict[Key, Dict[str, Any]]
-        results = {}  # type: Dict[Key, Dict[str, Any]]
+    def acquire(self, request: ShareRequest, error: InjectedError) -> dict[Key, dict[str, Any]]:
+        results: dict[Key, dict[str, Any]] = {}
         count = request.max_records
         size = request.max_bytes
         for key in self.partitions:
@@ -95,8 +87,7 @@ class BrokerShareSession(object):
         return results
 
 
-def _named(request):
-    # type: (ShareRequest) -> List[Tuple[Key, List[AcknowledgementBatch]]]
+def _named(request: ShareRequest) -> list[tuple[Key, list[AcknowledgementBatch]]]:
     return [
         ((topic.topic_id, each.partition_index), each.acknowledgement_batches)
         for topic in request.topics
@@ -104,8 +95,7 @@ def _named(request):
     ]
 
 
-def _session(broker, call, error):
-    # type: (BrokerNode, Call[ShareRequest], InjectedError) -> BrokerShareSession
+def _session(broker: BrokerNode, call: Call[ShareRequest], error: InjectedError) -> BrokerShareSession:
     """Return the request's session, with its epoch advanced, or raise ApiError."""
     request = call.body
     code = error.request_code
@@ -130,8 +120,14 @@ def _session(broker, call, error):
     return session
 
 
-def _response(broker, request, results, topic_class, partition_class, **defaults):
-    # type: (BrokerNode, ShareRequest, Dict[Key, Dict[str, Any]], Type[Struct], Type[Struct], **object) -> Any
+def _response(
+    broker: BrokerNode,
+    request: ShareRequest,
+    results: dict[Key, dict[str, Any]],
+    topic_class: type[Struct],
+    partition_class: type[Struct],
+    **defaults: object,
+) -> Any:
     topics = collections.defaultdict(list)
     defaults["current_leader"] = share_acknowledge.ShareLeader(leader_id=-1, leader_epoch=-1)
     for (topic_id, partition), fields in sorted(results.items()):
@@ -143,8 +139,7 @@ def _response(broker, request, results, topic_class, partition_class, **defaults
 
 
 @gen.coroutine
-def handle_share_fetch(broker, call, error):
-    # type: (BrokerNode, Call[ShareFetchRequest], InjectedError) -> Generator[Any, Any, None]
+def handle_share_fetch(broker: BrokerNode, call: Call[ShareFetchRequest], error: InjectedError) -> Generator[Any, Any]:
     request = call.body
     deadline = clock.now() + call.body.max_wait_ms / 1000.0
     try:
@@ -157,7 +152,7 @@ def handle_share_fetch(broker, call, error):
     session.partitions = collections.deque(key for key in keys if key not in forgotten)
     if request.share_session_epoch == CLOSE:
         session.close()
-    results = {}  # type: Dict[Key, Dict[str, Any]]
+    results: dict[Key, dict[str, Any]] = {}
     while not (session.is_closed or request.is_renew_ack):
         results = session.acquire(request, error)
         wait = datetime.timedelta(seconds=deadline - clock.now())
@@ -169,8 +164,9 @@ def handle_share_fetch(broker, call, error):
     return _response(broker, request, results, *classes, records=b"")
 
 
-def handle_share_acknowledge(broker, call, error):
-    # type: (BrokerNode, Call[ShareAcknowledgeRequest], InjectedError) -> ShareAcknowledgeResponse
+def handle_share_acknowledge(
+    broker: BrokerNode, call: Call[ShareAcknowledgeRequest], error: InjectedError
+) -> ShareAcknowledgeResponse:
     try:
         session = _session(broker, call, error)
     except ApiError as refusal:

@@ -1,6 +1,8 @@
 """Share group membership and administration."""
 
 import itertools
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from kiel.protocol import alter_share_group_offsets as alter
 from kiel.protocol import delete_share_group_offsets as delete
@@ -11,26 +13,21 @@ from kiel.protocol.consumer_group_heartbeat import HeartbeatAssignment, Heartbea
 from kiel.testing.apis.groups import group_error
 from kiel.testing.state.errors import ApiError, attempt, codes
 from kiel.testing.state.share_group import ShareGroup
+lazy from kiel.protocol.describe_share_group_offsets import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsResponse,
+)
+lazy from kiel.protocol.schema import Request, Response
+lazy from kiel.protocol.share_group_describe import ShareGroupDescribeRequest, ShareGroupDescribeResponse
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.cluster import BrokerNode, ClusterState
+lazy from kiel.testing.state.errors import InjectedError
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, TypeVar  # noqa: F401
-
-    from kiel.protocol.describe_share_group_offsets import (  # noqa: F401
-        DescribeShareGroupOffsetsRequest,
-        DescribeShareGroupOffsetsResponse,
-    )
-    from kiel.protocol.schema import Request, Response  # noqa: F401
-    from kiel.protocol.share_group_describe import ShareGroupDescribeRequest, ShareGroupDescribeResponse  # noqa: F401
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
-
-    R = TypeVar("R", bound=Request)
-    Handler = Callable[[BrokerNode, Call[R], InjectedError], Response]
+R = TypeVar("R", bound="Request")
+type Handler = Callable[[BrokerNode, Call[R], InjectedError], Response]
 
 
-def share_group(cluster, name, create=False, must_be_empty=False):
-    # type: (ClusterState, str, bool, bool) -> ShareGroup
+def share_group(cluster: ClusterState, name: str, create: bool = False, must_be_empty: bool = False) -> ShareGroup:
     group = cluster.groups.setdefault(name, ShareGroup(cluster, name)) if create else cluster.groups.get(name)
     if not isinstance(group, ShareGroup):
         raise ApiError(codes.GROUP_ID_NOT_FOUND, "There is no share group %s." % name)
@@ -39,20 +36,17 @@ def share_group(cluster, name, create=False, must_be_empty=False):
     return group
 
 
-def _at_coordinator(operation):
-    # type: (Callable[[ClusterState, Call[R]], Dict[str, Any]]) -> Handler[R]
+def _at_coordinator[R: "Request"](operation: Callable[[ClusterState, Call[R]], dict[str, Any]]) -> Handler[R]:
     """Return the handler of a request for one group. `operation` returns the response's fields."""
 
-    def handle(broker, call, error):
-        # type: (BrokerNode, Call[R], InjectedError) -> Response
+    def handle(broker: BrokerNode, call: Call[R], error: InjectedError) -> Response:
         code = group_error(broker, call.body.group_id, error.code, getattr(call.body, "member_id", ""))
         return call.body.response(**attempt(code, operation, broker.cluster, call))
 
     return handle
 
 
-def _heartbeat(cluster, call):
-    # type: (ClusterState, Call[share_group_heartbeat.ShareGroupHeartbeatRequest]) -> Dict[str, Any]
+def _heartbeat(cluster: ClusterState, call: Call[share_group_heartbeat.ShareGroupHeartbeatRequest]) -> dict[str, Any]:
     request = call.body
     group = share_group(cluster, request.group_id, create=request.member_epoch == 0)
     epoch, assigned = group.heartbeat(request, call.client_id or "")
@@ -64,8 +58,9 @@ def _heartbeat(cluster, call):
     return dict(member_id=request.member_id, member_epoch=epoch, heartbeat_interval_ms=interval, assignment=assignment)
 
 
-def handle_describe(broker, call, error):
-    # type: (BrokerNode, Call[ShareGroupDescribeRequest], InjectedError) -> ShareGroupDescribeResponse
+def handle_describe(
+    broker: BrokerNode, call: Call[ShareGroupDescribeRequest], error: InjectedError
+) -> ShareGroupDescribeResponse:
     groups = [
         share_group_describe.DescribedShareGroup(
             group_id=name, **attempt(group_error(broker, name, error.code_for(name)), _describe, broker.cluster, name)
@@ -75,8 +70,7 @@ def handle_describe(broker, call, error):
     return call.body.response(groups=groups)
 
 
-def _describe(cluster, name):
-    # type: (ClusterState, str) -> Dict[str, Any]
+def _describe(cluster: ClusterState, name: str) -> dict[str, Any]:
     group = share_group(cluster, name)
     names = cluster.names_by_id()
     members = []
@@ -99,8 +93,9 @@ def _describe(cluster, name):
     return dict(group_state=group.state_name, group_epoch=group.epoch, assignor_name="simple", members=members)
 
 
-def handle_describe_offsets(broker, call, error):
-    # type: (BrokerNode, Call[DescribeShareGroupOffsetsRequest], InjectedError) -> DescribeShareGroupOffsetsResponse
+def handle_describe_offsets(
+    broker: BrokerNode, call: Call[DescribeShareGroupOffsetsRequest], error: InjectedError
+) -> DescribeShareGroupOffsetsResponse:
     groups = []
     for wanted in call.body.groups:
         fields = attempt(group_error(broker, wanted.group_id, error.code), _start_offsets, broker.cluster, wanted)
@@ -108,8 +103,7 @@ def handle_describe_offsets(broker, call, error):
     return call.body.response(groups=groups)
 
 
-def _start_offsets(cluster, wanted):
-    # type: (ClusterState, offsets.DescribeShareGroupOffsetsRequestGroup) -> Dict[str, Any]
+def _start_offsets(cluster: ClusterState, wanted: offsets.DescribeShareGroupOffsetsRequestGroup) -> dict[str, Any]:
     windows = share_group(cluster, wanted.group_id).partitions
     topics = []
     named = [(topic.topic_name, each) for topic in wanted.topics or () for each in topic.partitions]
@@ -126,8 +120,7 @@ def _start_offsets(cluster, wanted):
     return dict(topics=topics)
 
 
-def _alter_offsets(cluster, call):
-    # type: (ClusterState, Call[alter.AlterShareGroupOffsetsRequest]) -> Dict[str, Any]
+def _alter_offsets(cluster: ClusterState, call: Call[alter.AlterShareGroupOffsetsRequest]) -> dict[str, Any]:
     group = share_group(cluster, call.body.group_id, create=True, must_be_empty=True)
     topics = []
     for topic in call.body.topics:
@@ -141,8 +134,7 @@ def _alter_offsets(cluster, call):
     return dict(responses=topics)
 
 
-def _delete_offsets(cluster, call):
-    # type: (ClusterState, Call[delete.DeleteShareGroupOffsetsRequest]) -> Dict[str, Any]
+def _delete_offsets(cluster: ClusterState, call: Call[delete.DeleteShareGroupOffsetsRequest]) -> dict[str, Any]:
     group = share_group(cluster, call.body.group_id, must_be_empty=True)
     names = [topic.topic_name for topic in call.body.topics]
     for tp in [tp for tp in group.partitions if tp[0] in names]:

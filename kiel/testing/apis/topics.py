@@ -1,24 +1,23 @@
 """Topic administration: CreateTopics, DeleteTopics, CreatePartitions, DeleteRecords and DescribeLogDirs."""
 
+from typing import Any
+
 from kiel.protocol import create_partitions, create_topics, delete_records, delete_topics, describe_log_dirs
 from kiel.testing.apis.configs import TopicResource
 from kiel.testing.state.errors import ApiError, attempt, codes
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict  # noqa: F401
-
-    from kiel.protocol.create_partitions import CreatePartitionsRequest, CreatePartitionsResponse  # noqa: F401
-    from kiel.protocol.create_topics import CreateTopicsRequest, CreateTopicsResponse  # noqa: F401
-    from kiel.protocol.delete_records import DeleteRecordsRequest, DeleteRecordsResponse  # noqa: F401
-    from kiel.protocol.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse  # noqa: F401
-    from kiel.protocol.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse  # noqa: F401
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode, ClusterState  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
+lazy from kiel.protocol.create_partitions import CreatePartitionsRequest, CreatePartitionsResponse
+lazy from kiel.protocol.create_topics import CreateTopicsRequest, CreateTopicsResponse
+lazy from kiel.protocol.delete_records import DeleteRecordsRequest, DeleteRecordsResponse
+lazy from kiel.protocol.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
+lazy from kiel.protocol.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.cluster import BrokerNode, ClusterState
+lazy from kiel.testing.state.errors import InjectedError
 
 
-def handle_create_topics(broker, call, error):
-    # type: (BrokerNode, Call[CreateTopicsRequest], InjectedError) -> CreateTopicsResponse
+def handle_create_topics(
+    broker: BrokerNode, call: Call[CreateTopicsRequest], error: InjectedError
+) -> CreateTopicsResponse:
     results = []
     for topic in call.body.topics:
         fields = attempt(error.code_for(topic.name), _create, broker, topic, call.body.validate_only)
@@ -26,8 +25,7 @@ def handle_create_topics(broker, call, error):
     return create_topics.CreateTopicsResponse(topics=results)
 
 
-def _create(broker, topic, validate_only):
-    # type: (BrokerNode, create_topics.CreatableTopic, bool) -> Dict[str, Any]
+def _create(broker: BrokerNode, topic: create_topics.CreatableTopic, validate_only: bool) -> dict[str, Any]:
     cluster = broker.cluster
     assigned = {each.partition_index: each.broker_ids for each in topic.assignments}
     replicas = [assigned.get(partition, []) for partition in range(len(topic.assignments))]
@@ -44,8 +42,9 @@ def _create(broker, topic, validate_only):
     return fields if validate_only else dict(fields, topic_id=cluster.topic_id(topic.name))
 
 
-def handle_delete_topics(broker, call, error):
-    # type: (BrokerNode, Call[DeleteTopicsRequest], InjectedError) -> DeleteTopicsResponse
+def handle_delete_topics(
+    broker: BrokerNode, call: Call[DeleteTopicsRequest], error: InjectedError
+) -> DeleteTopicsResponse:
     names = broker.cluster.names_by_id()
     refusal = 0
     if not broker.cluster.broker_configs.is_enabled("delete.topic.enable"):
@@ -59,8 +58,9 @@ def handle_delete_topics(broker, call, error):
     return delete_topics.DeleteTopicsResponse(responses=results)
 
 
-def handle_create_partitions(broker, call, error):
-    # type: (BrokerNode, Call[CreatePartitionsRequest], InjectedError) -> CreatePartitionsResponse
+def handle_create_partitions(
+    broker: BrokerNode, call: Call[CreatePartitionsRequest], error: InjectedError
+) -> CreatePartitionsResponse:
     results = []
     for topic in call.body.topics:
         fields = attempt(error.code_for(topic.name), _grow, broker.cluster, topic, call.body.validate_only)
@@ -68,8 +68,7 @@ def handle_create_partitions(broker, call, error):
     return create_partitions.CreatePartitionsResponse(results=results)
 
 
-def _grow(cluster, topic, validate_only):
-    # type: (ClusterState, create_partitions.CreatePartitionsTopic, bool) -> None
+def _grow(cluster: ClusterState, topic: create_partitions.CreatePartitionsTopic, validate_only: bool) -> None:
     cluster.require(topic.name)
     current = len(cluster.topics[topic.name])
     replication = len(cluster.replicas(topic.name, 0))
@@ -82,10 +81,10 @@ def _grow(cluster, topic, validate_only):
     cluster.add_partitions(topic.name, replicas, validate_only)
 
 
-def handle_delete_records(broker, call, error):
-    # type: (BrokerNode, Call[DeleteRecordsRequest], InjectedError) -> DeleteRecordsResponse
-    def delete(topic, partition, offset):
-        # type: (str, int, int) -> delete_records.DeleteRecordsPartitionResult
+def handle_delete_records(
+    broker: BrokerNode, call: Call[DeleteRecordsRequest], error: InjectedError
+) -> DeleteRecordsResponse:
+    def delete(topic: str, partition: int, offset: int) -> delete_records.DeleteRecordsPartitionResult:
         code = error.code_for(topic, partition) or broker.partition_error(topic, partition)
         try:
             start = -1 if code else broker.cluster.delete_records(topic, partition, offset)
@@ -103,8 +102,9 @@ def handle_delete_records(broker, call, error):
     return delete_records.DeleteRecordsResponse(topics=results)
 
 
-def handle_describe_log_dirs(broker, call, error):
-    # type: (BrokerNode, Call[DescribeLogDirsRequest], InjectedError) -> DescribeLogDirsResponse
+def handle_describe_log_dirs(
+    broker: BrokerNode, call: Call[DescribeLogDirsRequest], error: InjectedError
+) -> DescribeLogDirsResponse:
     cluster = broker.cluster
     topics = []
     wanted = cluster.topics if call.body.topics is None else {each.topic: each.partitions for each in call.body.topics}

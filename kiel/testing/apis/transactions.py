@@ -9,34 +9,32 @@ from kiel.protocol.list_transactions import ListedTransaction, ListTransactionsR
 from kiel.testing.state import batch_format
 from kiel.testing.state.errors import codes
 from kiel.testing.state.transactions import STATE_NAMES
-
-if False:  # Python 2.7 has no typing module.
-    from kiel.protocol.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse  # noqa: F401
-    from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnResponse  # noqa: F401
-    from kiel.protocol.describe_transactions import (  # noqa: F401
-        DescribeTransactionsRequest,
-        DescribeTransactionsResponse,
-    )
-    from kiel.protocol.end_txn import EndTxnRequest, EndTxnResponse  # noqa: F401
-    from kiel.protocol.init_producer_id import InitProducerIdRequest, InitProducerIdResponse  # noqa: F401
-    from kiel.protocol.schema import Request  # noqa: F401
-    from kiel.testing.framing import Call  # noqa: F401
-    from kiel.testing.state.cluster import BrokerNode  # noqa: F401
-    from kiel.testing.state.errors import InjectedError  # noqa: F401
+lazy from kiel.protocol.add_offsets_to_txn import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
+lazy from kiel.protocol.add_partitions_to_txn import AddPartitionsToTxnRequest, AddPartitionsToTxnResponse
+lazy from kiel.protocol.describe_transactions import (
+    DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
+)
+lazy from kiel.protocol.end_txn import EndTxnRequest, EndTxnResponse
+lazy from kiel.protocol.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+lazy from kiel.protocol.schema import Request
+lazy from kiel.testing.framing import Call
+lazy from kiel.testing.state.cluster import BrokerNode
+lazy from kiel.testing.state.errors import InjectedError
 
 # From this version, EndTxn bumps the producer's epoch (KIP-890).
 BUMPS_EPOCH = 5
 
 
-def _for_version(code, call):
-    # type: (int, Call[Request]) -> int
+def _for_version(code: int, call: Call[Request]) -> int:
     """Replace PRODUCER_FENCED in versions that predate it (KIP-588)."""
     is_old = call.version < (4 if call.api == "init_producer_id" else 2)
     return codes.INVALID_PRODUCER_EPOCH if is_old and code == codes.PRODUCER_FENCED else code
 
 
-def handle_init_producer_id(broker, call, error):
-    # type: (BrokerNode, Call[InitProducerIdRequest], InjectedError) -> InitProducerIdResponse
+def handle_init_producer_id(
+    broker: BrokerNode, call: Call[InitProducerIdRequest], error: InjectedError
+) -> InitProducerIdResponse:
     request = call.body
     name = call.body.transactional_id
     code = error.code
@@ -54,8 +52,9 @@ def handle_init_producer_id(broker, call, error):
     )
 
 
-def handle_add_partitions_to_txn(broker, call, error):
-    # type: (BrokerNode, Call[AddPartitionsToTxnRequest], InjectedError) -> AddPartitionsToTxnResponse
+def handle_add_partitions_to_txn(
+    broker: BrokerNode, call: Call[AddPartitionsToTxnRequest], error: InjectedError
+) -> AddPartitionsToTxnResponse:
     """Add all of the partitions or none."""
     cluster = broker.cluster
     request = call.body
@@ -86,8 +85,9 @@ def handle_add_partitions_to_txn(broker, call, error):
     )
 
 
-def handle_add_offsets_to_txn(broker, call, error):
-    # type: (BrokerNode, Call[AddOffsetsToTxnRequest], InjectedError) -> AddOffsetsToTxnResponse
+def handle_add_offsets_to_txn(
+    broker: BrokerNode, call: Call[AddOffsetsToTxnRequest], error: InjectedError
+) -> AddOffsetsToTxnResponse:
     request = call.body
     transaction = broker.cluster.transactional(call.body.transactional_id)
     code = error.code or broker.coordinator_error(TRANSACTION, request.transactional_id)
@@ -97,8 +97,7 @@ def handle_add_offsets_to_txn(broker, call, error):
     return add_offsets_to_txn.AddOffsetsToTxnResponse(error_code=code)
 
 
-def handle_end_txn(broker, call, error):
-    # type: (BrokerNode, Call[EndTxnRequest], InjectedError) -> EndTxnResponse
+def handle_end_txn(broker: BrokerNode, call: Call[EndTxnRequest], error: InjectedError) -> EndTxnResponse:
     request = call.body
     transaction = broker.cluster.transactional(call.body.transactional_id)
     producer = request.producer_id, request.producer_epoch
@@ -109,8 +108,9 @@ def handle_end_txn(broker, call, error):
     return end_txn.EndTxnResponse(producer_id=transaction.producer_id, producer_epoch=transaction.epoch)
 
 
-def handle_list_transactions(broker, call, error):
-    # type: (BrokerNode, Call[ListTransactionsRequest], InjectedError) -> ListTransactionsResponse
+def handle_list_transactions(
+    broker: BrokerNode, call: Call[ListTransactionsRequest], error: InjectedError
+) -> ListTransactionsResponse:
     request = call.body
     now = broker.cluster.timers.timestamp()
     listed = [
@@ -124,15 +124,15 @@ def handle_list_transactions(broker, call, error):
     return ListTransactionsResponse(error_code=error.code, transaction_states=listed)
 
 
-def handle_describe_transactions(broker, call, error):
-    # type: (BrokerNode, Call[DescribeTransactionsRequest], InjectedError) -> DescribeTransactionsResponse
+def handle_describe_transactions(
+    broker: BrokerNode, call: Call[DescribeTransactionsRequest], error: InjectedError
+) -> DescribeTransactionsResponse:
     return describe_transactions.DescribeTransactionsResponse(
         transaction_states=[_describe(broker, name, error.code_for(name)) for name in call.body.transactional_ids]
     )
 
 
-def _describe(broker, name, injected):
-    # type: (BrokerNode, str, int) -> describe_transactions.DescribeTransactionsState
+def _describe(broker: BrokerNode, name: str, injected: int) -> describe_transactions.DescribeTransactionsState:
     transaction = broker.cluster.transactional_ids.get(name)
     code = injected or broker.coordinator_error(TRANSACTION, name)
     if code or transaction is None:
@@ -153,8 +153,9 @@ def _describe(broker, name, injected):
     )
 
 
-def handle_write_txn_markers(broker, call, error):
-    # type: (BrokerNode, Call[markers.WriteTxnMarkersRequest], InjectedError) -> markers.WriteTxnMarkersResponse
+def handle_write_txn_markers(
+    broker: BrokerNode, call: Call[markers.WriteTxnMarkersRequest], error: InjectedError
+) -> markers.WriteTxnMarkersResponse:
     """The partition's leader writes the markers without asking the coordinator."""
     results = []
     for marker in call.body.markers:
@@ -172,8 +173,7 @@ def handle_write_txn_markers(broker, call, error):
     return markers.WriteTxnMarkersResponse(markers=results)
 
 
-def _write_marker(broker, topic, partition, marker):
-    # type: (BrokerNode, str, int, markers.WritableTxnMarker) -> int
+def _write_marker(broker: BrokerNode, topic: str, partition: int, marker: markers.WritableTxnMarker) -> int:
     code = broker.partition_error(topic, partition)
     if code:
         return code

@@ -4,30 +4,24 @@ An assignor takes [(topic id, partition count, sorted subscribers)] and the prev
 Targets are {member: set of (topic id, partition)}.
 """
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, List, Set, Tuple  # noqa: F401
-
-    Topics = List[Tuple[bytes, int, List[str]]]
-    Targets = Dict[str, Set[Tuple[bytes, int]]]
+type Topics = list[tuple[bytes, int, list[str]]]
+type Targets = dict[str, set[tuple[bytes, int]]]
 
 
-def assign_range(topics, previous):
-    # type: (Topics, Targets) -> Targets
-    targets = {member: set() for member in previous}  # type: Targets
+def assign_range(topics: Topics, previous: Targets) -> Targets:
+    targets: Targets = {member: set() for member in previous}
     for topic_id, count, subscribers in topics:
         for partition in range(count):
             targets[subscribers[partition * min(count, len(subscribers)) // count]].add((topic_id, partition))
     return targets
 
 
-def assign_uniform(topics, previous):
-    # type: (Topics, Targets) -> Targets
+def assign_uniform(topics: Topics, previous: Targets) -> Targets:
     """Keep the previous owners, then move partitions from the busiest members while that improves the balance."""
     eligible = {(topic_id, number): subscribers for topic_id, count, subscribers in topics for number in range(count)}
     targets = {member: {tp for tp in held if member in eligible.get(tp, ())} for member, held in previous.items()}
 
-    def load(member):
-        # type: (str) -> int
+    def load(member: str) -> int:
         return len(targets[member])
 
     for tp in sorted(set(eligible).difference(*targets.values())):

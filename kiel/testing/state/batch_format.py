@@ -1,6 +1,8 @@
 """Splits, decodes and rewrites record batches on the broker's side."""
 
 import struct
+from collections.abc import Container, Iterator
+from typing import Any
 
 from kiel import compression
 from kiel.protocol import records
@@ -18,10 +20,7 @@ from kiel.protocol.records.batch import (
 )
 from kiel.protocol.records.crc32c import crc32c
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Container, Iterator, List, Optional, Tuple, Union  # noqa: F401
-
-    AnyBatch = Union[records.Batch, records.MessageSet]
+type AnyBatch = records.Batch | records.MessageSet
 
 # Indexes into HEADER
 _LENGTH = 1
@@ -31,8 +30,7 @@ _MAX_TIMESTAMP = 8
 _COUNT = 12
 
 
-def split(data):
-    # type: (bytes) -> Iterator[bytes]
+def split(data: bytes) -> Iterator[bytes]:
     """Yield each complete batch, or each message of the formats before Kafka 0.11."""
     start = 0
     while start + LENGTH_FROM <= len(data):
@@ -42,14 +40,12 @@ def split(data):
         start = end
 
 
-def parse(data):
-    # type: (bytes) -> List[AnyBatch]
+def parse(data: bytes) -> list[AnyBatch]:
     """Return the Batch and MessageSet objects in `data`. Only headers are decoded."""
     return list(records.batches(Span(data, 0, len(data))))
 
 
-def rows(batch):
-    # type: (AnyBatch) -> Iterator[Tuple[Any, ...]]
+def rows(batch: AnyBatch) -> Iterator[tuple[Any, ...]]:
     """Yield the offset, timestamp, key, value and headers of each record."""
     for columns in batch.columns():
         if columns is not None:
@@ -58,47 +54,40 @@ def rows(batch):
                 yield row
 
 
-def checksum(data):
-    # type: (bytes) -> int
+def checksum(data: bytes) -> int:
     return crc32c(data[CRC_FROM:])
 
 
-def at_offset(data, offset):
-    # type: (bytes, int) -> bytes
+def at_offset(data: bytes, offset: int) -> bytes:
     """Return the batch or message with another offset, which its checksum does not cover."""
     return struct.pack(">q", offset) + data[8:]
 
 
-def with_append_time(data, timestamp):
-    # type: (bytes, int) -> bytes
+def with_append_time(data: bytes, timestamp: int) -> bytes:
     return _rewrite(data, APPEND_TIME_BIT, timestamp)
 
 
-def marker(producer_id, epoch, committed, timestamp):
-    # type: (int, int, bool, int) -> bytes
+def marker(producer_id: int, epoch: int, committed: bool, timestamp: int) -> bytes:
     """Return the control batch that commits or aborts a transaction."""
     builder = records.BatchBuilder()
     builder.append(timestamp, struct.pack(">hh", 0, committed), struct.pack(">hi", 0, 0), None)
     return _rewrite(builder.build(producer_id, epoch, -1, True), CONTROL_BIT, timestamp)
 
 
-def _rewrite(data, attribute, max_timestamp):
-    # type: (bytes, int, int) -> bytes
+def _rewrite(data: bytes, attribute: int, max_timestamp: int) -> bytes:
     header = list(HEADER.unpack_from(data))
     header[_ATTRIBUTES] |= attribute
     header[_MAX_TIMESTAMP] = max_timestamp
     return _assemble(header, data[HEADER.size :])
 
 
-def _assemble(header, payload):
-    # type: (List[int], bytes) -> bytes
+def _assemble(header: list[int], payload: bytes) -> bytes:
     header[_LENGTH] = HEADER.size - LENGTH_FROM + len(payload)
     data = HEADER.pack(*header) + payload
     return data[: CRC_FROM - 4] + struct.pack(">I", checksum(data)) + data[CRC_FROM:]
 
 
-def upgraded(messages, base_offset):
-    # type: (AnyBatch, int) -> bytes
+def upgraded(messages: AnyBatch, base_offset: int) -> bytes:
     """Return messages of a format before Kafka 0.11 as a record batch, which can have gaps and a delete horizon."""
     builder = records.BatchBuilder(messages.codec)
     for _, timestamp, key, value, _ in rows(messages):
@@ -106,8 +95,7 @@ def upgraded(messages, base_offset):
     return at_offset(builder.build(), base_offset)
 
 
-def filtered(data, offsets, delete_horizon):
-    # type: (bytes, Container[int], Optional[int]) -> bytes
+def filtered(data: bytes, offsets: Container[int], delete_horizon: int | None) -> bytes:
     """Return a batch with only the records at `offsets`. Its offset range, producer and sequence stay the same."""
     (batch,) = parse(data)
     header = list(HEADER.unpack_from(data))
@@ -128,8 +116,7 @@ def filtered(data, offsets, delete_horizon):
     return _assemble(header, compression.compress(batch.codec, payload))
 
 
-def _encoded_records(header, data):
-    # type: (List[int], bytes) -> Iterator[Tuple[int, int, bytes]]
+def _encoded_records(header: list[int], data: bytes) -> Iterator[tuple[int, int, bytes]]:
     """Yield each record's offset delta and timestamp, and its bytes after the timestamp."""
     codec = header[_ATTRIBUTES] & CODEC_BITS
     payload = bytearray(compression.decompress(codec, data[HEADER.size :], MAX_DECOMPRESSED_BYTES))

@@ -6,15 +6,13 @@ A config is listed here only if the brokers act on it. Any other is refused, so 
 import collections
 import difflib
 import re
+from collections.abc import Iterable, Mapping
 
 from kiel import settings
 from kiel.exc import ConfigurationError
 from kiel.testing.state import configs
 from kiel.testing.state.configs import MAX_INT, boolean, int32
 from kiel.testing.state.errors import ApiError, codes
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Iterable, List, Mapping, Optional  # noqa: F401
 
 DEFAULT_PARTITIONS = 4
 DEFAULT_REPLICATION = 3
@@ -91,8 +89,7 @@ _ORDERED = [("group.min.session.timeout.ms", "group.max.session.timeout.ms")] + 
 ]
 
 
-def parse_static(given):
-    # type: (object) -> Dict[str, str]
+def parse_static(given: object) -> dict[str, str]:
     """Return the normalized form of a test's `configs` argument, or raise ConfigurationError."""
     if given is None:
         return {}
@@ -117,13 +114,11 @@ def parse_static(given):
     return static
 
 
-def _as_text(value):
-    # type: (object) -> str
+def _as_text(value: object) -> str:
     return ",".join(map(str, value)) if isinstance(value, (list, tuple)) else str(value)
 
 
-def parse_assignments(lines, option):
-    # type: (Iterable[str], str) -> Dict[str, str]
+def parse_assignments(lines: Iterable[str], option: str) -> dict[str, str]:
     """Return the configs in the NAME=VALUE strings that a command-line or ini `option` received."""
     pairs = [line.partition("=") for line in lines]
     for name, separator, _ in pairs:
@@ -132,8 +127,7 @@ def parse_assignments(lines, option):
     return {name.strip(): value for name, _, value in pairs}
 
 
-def validate_dynamic(overrides):
-    # type: (Mapping[str, Optional[str]]) -> Dict[str, str]
+def validate_dynamic(overrides: Mapping[str, str | None]) -> dict[str, str]:
     """Return the normalized dynamic configs of a broker, or raise ApiError."""
     refused = sorted(set(overrides) - set(DYNAMIC))
     if refused:
@@ -145,8 +139,7 @@ def validate_dynamic(overrides):
         raise ApiError(codes.INVALID_REQUEST, error.message)
 
 
-def _validate(overrides):
-    # type: (Mapping[str, Optional[str]]) -> Dict[str, str]
+def _validate(overrides: Mapping[str, str | None]) -> dict[str, str]:
     unsupported = [_with_suggestion(name) for name in sorted(set(overrides) - set(BROKER))]
     if unsupported:
         text = "EmbeddedCluster does not support these broker configs: %s. Remove them; the supported ones are in "
@@ -154,8 +147,7 @@ def _validate(overrides):
     return configs.validate(overrides, BROKER, "broker")
 
 
-def _with_suggestion(name):
-    # type: (str) -> str
+def _with_suggestion(name: str) -> str:
     """Add the supported config that `name` may stand for, for example as a Docker environment variable."""
     dotted = re.sub(r"^kafka\.(cfg\.)?", "", name.lower().replace("_", "."))
     synonym = TOPIC_SYNONYMS.get(dotted) or GROUP_SYNONYMS.get(dotted)
@@ -163,33 +155,28 @@ def _with_suggestion(name):
     return "%s (did you mean %s?)" % (name, similar[0]) if similar else name
 
 
-class BrokerConfigs(object):
+class BrokerConfigs:
     """``static`` applies to all brokers. ``dynamic`` is {broker id, or None for the cluster-wide default: configs}."""
 
-    def __init__(self, static):
-        # type: (Mapping[str, str]) -> None
+    def __init__(self, static: Mapping[str, str]) -> None:
         self.static = dict(static)
-        self.dynamic = {}  # type: Dict[Optional[int], Dict[str, str]]
+        self.dynamic: dict[int | None, dict[str, str]] = {}
 
-    def integer(self, name):
-        # type: (str) -> int
+    def integer(self, name: str) -> int:
         """Return the value of a config that is not dynamic."""
         return int(self.static.get(name, BROKER[name].default))
 
-    def is_enabled(self, name):
-        # type: (str) -> bool
+    def is_enabled(self, name: str) -> bool:
         return self.static.get(name, BROKER[name].default) == "true"
 
-    def overrides(self, name, broker_id=None):
-        # type: (str, Optional[int]) -> List[Synonym]
+    def overrides(self, name: str, broker_id: int | None = None) -> list[Synonym]:
         """Return the values that were set for a config, in order of precedence."""
         layers = [(self.dynamic.get(None), CLUSTER_SOURCE), (self.static, STATIC_SOURCE)]
         if broker_id is not None:
             layers.insert(0, (self.dynamic.get(broker_id), BROKER_SOURCE))
         return [Synonym(name, values[name], source) for values, source in layers if values and name in values]
 
-    def validate_group(self, overrides):
-        # type: (Mapping[str, Optional[str]]) -> Dict[str, str]
+    def validate_group(self, overrides: Mapping[str, str | None]) -> dict[str, str]:
         """Return a group's normalized configs, or raise ApiError."""
         result = configs.validate(overrides, configs.GROUP, "group")
         for name in set(result).intersection(_GROUP_LIMITS):

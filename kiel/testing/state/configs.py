@@ -1,11 +1,9 @@
 """Kafka 4.4's topic and group configs: names, types, defaults and valid values."""
 
 import re
+from collections.abc import Mapping
 
 from kiel.testing.state.errors import ApiError, codes
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, List, Mapping, Optional  # noqa: F401
 
 # Config types in DescribeConfigs
 BOOLEAN = 1
@@ -19,17 +17,15 @@ MAX_INT = 2**31 - 1
 MAX_LONG = 2**63 - 1
 
 
-class ConfigDefinition(object):
+class ConfigDefinition:
     """A config's type and default. `pattern` matches a valid value, or each item of a valid list."""
 
-    def __init__(self, config_type, default, pattern):
-        # type: (int, str, str) -> None
+    def __init__(self, config_type: int, default: str, pattern: str) -> None:
         self.config_type = config_type
         self.default = default
         self._pattern = pattern
 
-    def parse(self, name, value):
-        # type: (str, str) -> str
+    def parse(self, name: str, value: str) -> str:
         """Return the normalized value, or raise ApiError."""
         value = value.lower() if self.config_type == BOOLEAN else value
         parts = items(value) if self.config_type == LIST else [value]
@@ -39,14 +35,12 @@ class ConfigDefinition(object):
 
 
 class IntegerDefinition(ConfigDefinition):
-    def __init__(self, config_type, default, minimum, maximum):
-        # type: (int, int, int, int) -> None
-        super(IntegerDefinition, self).__init__(config_type, str(default), r"-?[0-9]{1,19}\Z")
+    def __init__(self, config_type: int, default: int, minimum: int, maximum: int) -> None:
+        super().__init__(config_type, str(default), r"-?[0-9]{1,19}\Z")
         self._minimum = minimum
         self._maximum = maximum
 
-    def parse(self, name, value):
-        # type: (str, str) -> str
+    def parse(self, name: str, value: str) -> str:
         if not re.match(self._pattern, value) or int(value) < self._minimum:
             text = '%s must be an integer of at least %d, not "%s".'
             raise ApiError(codes.INVALID_CONFIG, text % (name, self._minimum, value))
@@ -55,23 +49,19 @@ class IntegerDefinition(ConfigDefinition):
         return str(int(value))
 
 
-def int32(default, minimum, maximum=MAX_INT):
-    # type: (int, int, int) -> ConfigDefinition
+def int32(default: int, minimum: int, maximum: int = MAX_INT) -> ConfigDefinition:
     return IntegerDefinition(INT, default, minimum, maximum)
 
 
-def int64(default, minimum):
-    # type: (int, int) -> ConfigDefinition
+def int64(default: int, minimum: int) -> ConfigDefinition:
     return IntegerDefinition(LONG, default, minimum, MAX_LONG)
 
 
-def boolean(default):
-    # type: (bool) -> ConfigDefinition
+def boolean(default: bool) -> ConfigDefinition:
     return ConfigDefinition(BOOLEAN, str(default).lower(), "true|false")
 
 
-def _choice(default, *others):
-    # type: (str, *str) -> ConfigDefinition
+def _choice(default: str, *others: str) -> ConfigDefinition:
     return ConfigDefinition(STRING, default, "|".join((default,) + others))
 
 
@@ -135,13 +125,13 @@ GROUP = {
 }
 
 
-def items(value):
-    # type: (str) -> List[str]
+def items(value: str) -> list[str]:
     return [item.strip() for item in value.split(",") if item.strip()]
 
 
-def validate(overrides, definitions, kind):
-    # type: (Mapping[str, Optional[str]], Mapping[str, ConfigDefinition], str) -> Dict[str, str]
+def validate(
+    overrides: Mapping[str, str | None], definitions: Mapping[str, ConfigDefinition], kind: str
+) -> dict[str, str]:
     """Return the normalized configs of a `kind` of resource, or raise ApiError."""
     result = {}
     for name, value in overrides.items():

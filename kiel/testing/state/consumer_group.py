@@ -6,44 +6,40 @@ reaches that epoch once it has revoked what its target lacks. It receives a part
 
 import collections
 import re
+from collections.abc import Iterable
+from typing import Any
 
 from kiel.testing.state.assignors import ASSIGNORS, DEFAULT_ASSIGNOR
 from kiel.testing.state.errors import ApiError, codes
 from kiel.testing.state.group import CoordinatedGroup
+lazy from kiel.protocol.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+lazy from kiel.testing.state.cluster import ClusterState
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
-
-    from kiel.protocol.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest  # noqa: F401
-    from kiel.testing.state.cluster import ClusterState  # noqa: F401
-
-    IdPartition = Tuple[bytes, int]
+type IdPartition = tuple[bytes, int]
 
 JOIN = 0
 LEAVE = -1
 STATIC_LEAVE = -2
 
 
-class HeartbeatingMember(object):
+class HeartbeatingMember:
     """``assigned`` and ``revoking`` map (topic id, partition) to the epoch in which the member received it."""
 
-    def __init__(self, instance_id):
-        # type: (Optional[str]) -> None
+    def __init__(self, instance_id: str | None) -> None:
         self.instance_id = instance_id
         self.client_id = ""
         self.epoch = JOIN
         self.previous_epoch = JOIN
         self.rebalance_timeout_ms = -1
-        self.rack_id = None  # type: Optional[str]
-        self.server_assignor = None  # type: Optional[str]
-        self.subscribed_topic_regex = None  # type: Optional[str]
-        self.subscribed_topic_names = []  # type: List[str]
-        self.target = set()  # type: Set[IdPartition]
-        self.assigned = {}  # type: Dict[IdPartition, int]
-        self.revoking = {}  # type: Dict[IdPartition, int]
+        self.rack_id: str | None = None
+        self.server_assignor: str | None = None
+        self.subscribed_topic_regex: str | None = None
+        self.subscribed_topic_names: list[str] = []
+        self.target: set[IdPartition] = set()
+        self.assigned: dict[IdPartition, int] = {}
+        self.revoking: dict[IdPartition, int] = {}
 
-    def update(self, request, client_id):
-        # type: (ConsumerGroupHeartbeatRequest, str) -> None
+    def update(self, request: ConsumerGroupHeartbeatRequest, client_id: str) -> None:
         self.client_id = client_id
         for name in (
             "rack_id",
@@ -55,14 +51,12 @@ class HeartbeatingMember(object):
             if getattr(request, name) not in (None, -1):
                 setattr(self, name, getattr(request, name))
 
-    def is_subscribed(self, topic):
-        # type: (str) -> bool
+    def is_subscribed(self, topic: str) -> bool:
         regex = self.subscribed_topic_regex
         return topic in self.subscribed_topic_names or bool(regex and re.match(anchored(regex), topic))
 
 
-def anchored(regex):
-    # type: (str) -> str
+def anchored(regex: str) -> str:
     """Kafka's patterns match whole names."""
     return r"(?:%s)\Z" % regex
 
@@ -71,42 +65,36 @@ class ConsumerProtocolGroup(CoordinatedGroup):
     group_type = "consumer"
     protocol_type = "consumer"
 
-    def __init__(self, cluster, name):
-        # type: (ClusterState, str) -> None
-        super(ConsumerProtocolGroup, self).__init__()
-        self.members = collections.OrderedDict()  # type: Dict[str, HeartbeatingMember]
+    def __init__(self, cluster: ClusterState, name: str) -> None:
+        super().__init__()
+        self.members: dict[str, HeartbeatingMember] = collections.OrderedDict()
         self.epoch = 1
         self.assignor = DEFAULT_ASSIGNOR
         self._cluster = cluster
         self._name = name
         self._timers = cluster.timers
-        self._assignor_input = None  # type: object
+        self._assignor_input: object = None
 
     @property
-    def state_name(self):
-        # type: () -> str
+    def state_name(self) -> str:
         if not self.members:
             return "Empty"
         settled = (each.epoch == self.epoch and set(each.assigned) == each.target for each in self.members.values())
         return "Stable" if all(settled) else "Reconciling"
 
-    def is_subscribed(self, topic):
-        # type: (str) -> bool
+    def is_subscribed(self, topic: str) -> bool:
         return any(member.is_subscribed(topic) for member in self.members.values())
 
-    def _config(self, name):
-        # type: (str) -> int
+    def _config(self, name: str) -> int:
         return int(self._cluster.group_config(self._name, name))
 
     # Commits
 
-    def commit_error(self, member_id, generation, instance_id, transactional):
-        # type: (str, int, Optional[str], bool) -> int
+    def commit_error(self, member_id: str, generation: int, instance_id: str | None, transactional: bool) -> int:
         is_anonymous = generation < 0 and (not self.members or (transactional and not member_id))
         return 0 if is_anonymous or member_id in self.members else codes.UNKNOWN_MEMBER_ID
 
-    def is_stale(self, member_id, epoch, partitions):
-        # type: (str, int, Iterable[IdPartition]) -> bool
+    def is_stale(self, member_id: str, epoch: int, partitions: Iterable[IdPartition]) -> bool:
         member = self.members.get(member_id)
         if member is None or epoch == member.epoch:
             return False
@@ -116,8 +104,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
 
     # Heartbeats
 
-    def heartbeat(self, request, client_id):
-        # type: (ConsumerGroupHeartbeatRequest, str) -> Dict[str, Any]
+    def heartbeat(self, request: ConsumerGroupHeartbeatRequest, client_id: str) -> dict[str, Any]:
         """Return the response's fields, with the assignment as a set or None. Raise ApiError."""
         member_id = request.member_id
         epoch = request.member_epoch
@@ -149,8 +136,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
             assignment=set(member.assigned) if is_full or before != set(member.assigned) else None,
         )
 
-    def _join(self, request):
-        # type: (ConsumerGroupHeartbeatRequest) -> HeartbeatingMember
+    def _join(self, request: ConsumerGroupHeartbeatRequest) -> HeartbeatingMember:
         holder = self.static_member(request.instance_id)
         if holder:
             if self.members[holder].epoch != STATIC_LEAVE:
@@ -161,20 +147,17 @@ class ConsumerProtocolGroup(CoordinatedGroup):
             raise ApiError(codes.GROUP_MAX_SIZE_REACHED, "The group has its maximum of %d member(s)." % limit)
         return self.members.setdefault(request.member_id, HeartbeatingMember(request.instance_id))
 
-    def _member(self, request):
-        # type: (ConsumerGroupHeartbeatRequest) -> HeartbeatingMember
+    def _member(self, request: ConsumerGroupHeartbeatRequest) -> HeartbeatingMember:
         if self.static_member(request.instance_id) not in ("", request.member_id):
             raise ApiError(codes.FENCED_INSTANCE_ID)
         if request.member_id not in self.members:
             raise ApiError(codes.UNKNOWN_MEMBER_ID)
         return self.members[request.member_id]
 
-    def _expire_after(self, member_id, timer, timeout_ms):
-        # type: (str, str, int) -> None
+    def _expire_after(self, member_id: str, timer: str, timeout_ms: int) -> None:
         self._timers.start((self.members[member_id], timer), timeout_ms, lambda: self.remove(member_id))
 
-    def remove(self, member_id):
-        # type: (str) -> None
+    def remove(self, member_id: str) -> None:
         member = self.members.pop(member_id, None)
         if member is not None:
             self._timers.cancel((member, "session"))
@@ -183,8 +166,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
 
     # Assignment
 
-    def _assign(self):
-        # type: () -> None
+    def _assign(self) -> None:
         """Compute new targets if the assignor's input has changed."""
         cluster = self._cluster
         members = list(self.members.values())
@@ -203,8 +185,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
             for member in members:
                 member.target = targets[keys[member]]
 
-    def _reconcile(self, member_id, owned):
-        # type: (str, Optional[Set[IdPartition]]) -> None
+    def _reconcile(self, member_id: str, owned: set[IdPartition] | None) -> None:
         """Move a member towards its target. `owned` is None if the member did not report its partitions."""
         member = self.members[member_id]
         if _may_own(owned, member.revoking):
@@ -223,11 +204,9 @@ class ConsumerProtocolGroup(CoordinatedGroup):
         member.assigned.update(dict.fromkeys(free, self.epoch))
 
 
-def has_subscription(request):
-    # type: (ConsumerGroupHeartbeatRequest) -> bool
+def has_subscription(request: ConsumerGroupHeartbeatRequest) -> bool:
     return request.subscribed_topic_names is not None or request.subscribed_topic_regex is not None
 
 
-def _may_own(owned, partitions):
-    # type: (Optional[Set[IdPartition]], Dict[IdPartition, int]) -> bool
+def _may_own(owned: set[IdPartition] | None, partitions: dict[IdPartition, int]) -> bool:
     return bool(partitions) and (owned is None or not owned.isdisjoint(partitions))

@@ -5,32 +5,26 @@ import itertools
 
 from kiel.protocol.fetch import LAST_WITH_NAMES
 from kiel.testing.state.errors import ApiError, codes
+lazy from kiel.protocol.fetch import FetchPartition, FetchRequest, PartitionData
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Tuple  # noqa: F401
-
-    from kiel.protocol.fetch import FetchPartition, FetchRequest, PartitionData  # noqa: F401
-
-    Key = Tuple[str, bytes, int]  # topic name, topic id, partition
+type Key = tuple[str, bytes, int]  # topic name, topic id, partition
 
 # Kafka's max.incremental.fetch.session.cache.slots
 MAX_SESSIONS = 1000
 
 
-class CachedFetch(object):
+class CachedFetch:
     """The partitions of a fetch session. A fetch without a session uses a temporary one with id 0."""
 
-    def __init__(self, session_id, uses_topic_ids):
-        # type: (int, bool) -> None
+    def __init__(self, session_id: int, uses_topic_ids: bool) -> None:
         self.id = session_id
         self.epoch = 0
         self.uses_topic_ids = uses_topic_ids
-        self.partitions = collections.OrderedDict()  # type: Dict[Key, FetchPartition]
+        self.partitions: dict[Key, FetchPartition] = collections.OrderedDict()
         # The high watermark, last stable offset and log start offset that the client last received
-        self.reported = {}  # type: Dict[Key, Tuple[int, int, int]]
+        self.reported: dict[Key, tuple[int, int, int]] = {}
 
-    def update(self, request):
-        # type: (FetchRequest) -> None
+    def update(self, request: FetchRequest) -> None:
         self.epoch += 1
         for topic in request.topics:
             for wanted in topic.partitions:
@@ -40,22 +34,19 @@ class CachedFetch(object):
                 self.partitions.pop((topic.topic, topic.topic_id, partition), None)
                 self.reported.pop((topic.topic, topic.topic_id, partition), None)
 
-    def mark_sent(self, key, data):
-        # type: (Key, PartitionData) -> None
+    def mark_sent(self, key: Key, data: PartitionData) -> None:
         """Record a partition's response. One that returned records moves to the end, so that none starves."""
         self.reported[key] = data.high_watermark, data.last_stable_offset, data.log_start_offset
         if data.records:
             self.partitions[key] = self.partitions.pop(key)
 
 
-class FetchSessionCache(object):
-    def __init__(self):
-        # type: () -> None
-        self.open = {}  # type: Dict[int, CachedFetch]
+class FetchSessionCache:
+    def __init__(self) -> None:
+        self.open: dict[int, CachedFetch] = {}
         self._ids = itertools.count(1)
 
-    def resolve(self, request, version):
-        # type: (FetchRequest, int) -> CachedFetch
+    def resolve(self, request: FetchRequest, version: int) -> CachedFetch:
         """Return the request's session with its changes applied, or raise ApiError."""
         uses_topic_ids = version > LAST_WITH_NAMES
         if request.session_epoch <= 0:

@@ -6,29 +6,23 @@ finds none of its transaction's batches. Consumers therefore have ``delete.reten
 """
 
 from kiel.testing.state import batch_format
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, List, Optional, Set  # noqa: F401
-
-    from kiel.testing.state.batch_format import AnyBatch  # noqa: F401
-    from kiel.testing.state.log import PartitionLog, StoredBatch  # noqa: F401
+lazy from kiel.testing.state.batch_format import AnyBatch
+lazy from kiel.testing.state.log import PartitionLog, StoredBatch
 
 
-class LogCleaner(object):
+class LogCleaner:
     """One pass over a partition. The whole log is cleanable, as if its active segment had just been rolled."""
 
-    def __init__(self, log, now, delete_retention_ms, min_lag_ms):
-        # type: (PartitionLog, int, int, int) -> None
+    def __init__(self, log: PartitionLog, now: int, delete_retention_ms: int, min_lag_ms: int) -> None:
         self._log = log
         self._now = now
         self._horizon = min(now + delete_retention_ms, 2**63 - 1)
         self._end = self._first_uncleanable(min_lag_ms)
-        self._latest = {}  # type: Dict[bytes, int]  # the offset of each key's latest record
-        self._in_transaction = set()  # type: Set[int]  # the producers with batches since their last marker
-        self._empty_transactions = set()  # type: Set[int]  # the offsets of their markers
+        self._latest: dict[bytes, int] = {}  # the offset of each key's latest record
+        self._in_transaction: set[int] = set()  # the producers with batches since their last marker
+        self._empty_transactions: set[int] = set()  # the offsets of their markers
 
-    def _first_uncleanable(self, min_lag_ms):
-        # type: (int) -> int
+    def _first_uncleanable(self, min_lag_ms: int) -> int:
         stable = self._log.last_stable_offset
         end = self._log.start
         for stored, batch, _ in self._log.scan(end, stable):
@@ -37,26 +31,24 @@ class LogCleaner(object):
             end = stored.last_offset + 1
         return end
 
-    def run(self):
-        # type: () -> None
+    def run(self) -> None:
         log = self._log
         if self._end == log.start:
             return
         for _, batch, is_aborted in log.scan(log.start, self._end):
             if not (is_aborted or batch.is_control):
                 self._latest.update((key, offset) for offset, _, key, _, _ in batch_format.rows(batch))
-        retained = []  # type: List[StoredBatch]
+        retained: list[StoredBatch] = []
         for stored, batch, is_aborted in log.scan(log.start, self._end):
             data = self._clean(stored, batch, is_aborted)
             if data is not None:
                 retained.append(stored._replace(data=data))
         log.replace_cleaned(self._end, retained, self._empty_transactions)
 
-    def _clean(self, stored, batch, is_aborted):
-        # type: (StoredBatch, AnyBatch, bool) -> Optional[bytes]
+    def _clean(self, stored: StoredBatch, batch: AnyBatch, is_aborted: bool) -> bytes | None:
         """Return what remains of a batch, if anything."""
         has_expired = batch.delete_horizon is not None and batch.delete_horizon <= self._now
-        offsets = set()  # type: Set[int]
+        offsets: set[int] = set()
         needs_horizon = False
         if batch.is_control:
             needs_horizon = batch.producer_id not in self._in_transaction
@@ -82,8 +74,7 @@ class LogCleaner(object):
         data = stored.data if batch.magic == 2 else batch_format.upgraded(batch, stored.base_offset)
         return batch_format.filtered(data, offsets, horizon)
 
-    def _keeps_header(self, stored, batch):
-        # type: (StoredBatch, AnyBatch) -> bool
+    def _keeps_header(self, stored: StoredBatch, batch: AnyBatch) -> bool:
         """An empty batch preserves its producer's epoch and sequence, or lets consumers reach the end offset."""
         if stored.last_offset + 1 == self._end:
             return True

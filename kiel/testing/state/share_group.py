@@ -1,28 +1,25 @@
 """A share group (KIP-932): its members, and the delivery state of each record."""
 
+from collections.abc import Iterable
+
 from kiel.testing.state.errors import ApiError, codes
 from kiel.testing.state.group import CoordinatedGroup
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Dict, Iterable, List, Optional, Set, Tuple  # noqa: F401
-
-    from kiel.protocol.share_acknowledge import AcknowledgementBatch  # noqa: F401
-    from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest  # noqa: F401
-    from kiel.testing.state.cluster import ClusterState  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
+lazy from kiel.protocol.share_acknowledge import AcknowledgementBatch
+lazy from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest
+lazy from kiel.testing.state.cluster import ClusterState
+lazy from kiel.type_aliases import TP
 
 RELEASE = 2
 RENEW = 4
 
 
-class ShareGroupMember(object):
-    def __init__(self, client_id):
-        # type: (str) -> None
+class ShareGroupMember:
+    def __init__(self, client_id: str) -> None:
         self.client_id = client_id
         self.epoch = 0
         self.previous_epoch = 0
-        self.topics = []  # type: List[str]
-        self.assignment = None  # type: Optional[Dict[bytes, List[int]]]  # {topic id: partitions}
+        self.topics: list[str] = []
+        self.assignment: dict[bytes, list[int]] | None = None  # {topic id: partitions}
 
 
 class ShareGroup(CoordinatedGroup):
@@ -31,43 +28,37 @@ class ShareGroup(CoordinatedGroup):
     group_type = "share"
     protocol_type = "share"
 
-    def __init__(self, cluster, name):
-        # type: (ClusterState, str) -> None
-        super(ShareGroup, self).__init__()
-        self.members = {}  # type: Dict[str, ShareGroupMember]
+    def __init__(self, cluster: ClusterState, name: str) -> None:
+        super().__init__()
+        self.members: dict[str, ShareGroupMember] = {}
         self.cluster = cluster
         self._name = name
         self.epoch = 0
-        self.partitions = {}  # type: Dict[TP, DeliveryWindow]
+        self.partitions: dict[TP, DeliveryWindow] = {}
 
-    def config(self, name):
-        # type: (str) -> str
+    def config(self, name: str) -> str:
         return str(self.cluster.group_config(self._name, name))
 
     @property
-    def state_name(self):
-        # type: () -> str
+    def state_name(self) -> str:
         return "Stable" if self.members else "Empty"
 
-    def commit_error(self, member_id, generation, instance_id, transactional):
-        # type: (str, int, Optional[str], bool) -> int
+    def commit_error(self, member_id: str, generation: int, instance_id: str | None, transactional: bool) -> int:
         return codes.GROUP_ID_NOT_FOUND
 
-    def is_subscribed(self, topic):
-        # type: (str) -> bool
+    def is_subscribed(self, topic: str) -> bool:
         return any(topic in member.topics for member in self.members.values())
 
-    def leave(self, member_id, instance_id):
-        # type: (str, Optional[str]) -> int
+    def leave(self, member_id: str, instance_id: str | None) -> int:
         """LeaveGroup does not apply to share groups."""
         return codes.UNKNOWN_MEMBER_ID
 
-    def remove(self, member_id):
-        # type: (str) -> None
+    def remove(self, member_id: str) -> None:
         self.cluster.timers.cancel(self.members.pop(member_id, None))
 
-    def heartbeat(self, request, client_id):
-        # type: (ShareGroupHeartbeatRequest, str) -> Tuple[int, Optional[Dict[bytes, List[int]]]]
+    def heartbeat(
+        self, request: ShareGroupHeartbeatRequest, client_id: str
+    ) -> tuple[int, dict[bytes, list[int]] | None]:
         """Return the member epoch, and the assignment or None if the member knows it."""
         member_id = request.member_id
         cluster = self.cluster
@@ -94,59 +85,51 @@ class ShareGroup(CoordinatedGroup):
             return member.epoch, None
         return member.epoch, assignment
 
-    def window(self, tp):
-        # type: (TP) -> DeliveryWindow
+    def window(self, tp: TP) -> DeliveryWindow:
         """Return a partition's state. The first fetch fixes its start offset."""
         if tp not in self.partitions:
             log = self.cluster.log(*tp)
             self.reset(tp, log.start if self.config("share.auto.offset.reset") == "earliest" else log.end)
         return self.partitions[tp]
 
-    def reset(self, tp, offset):
-        # type: (TP, int) -> None
+    def reset(self, tp: TP, offset: int) -> None:
         self.delete_offset(tp)
         self.partitions[tp] = DeliveryWindow(self, tp, offset)
 
-    def on_leader_change(self, tp):
-        # type: (TP) -> None
+    def on_leader_change(self, tp: TP) -> None:
         if tp in self.partitions:
             self.partitions[tp].release()
 
-    def delete_offset(self, tp):
-        # type: (TP) -> None
+    def delete_offset(self, tp: TP) -> None:
         if tp in self.partitions:
             self.partitions.pop(tp).release()
-        super(ShareGroup, self).delete_offset(tp)
+        super().delete_offset(tp)
 
 
-class RecordLock(object):
-    def __init__(self, member_id, offsets):
-        # type: (str, Iterable[int]) -> None
+class RecordLock:
+    def __init__(self, member_id: str, offsets: Iterable[int]) -> None:
         self.member_id = member_id
         self.offsets = set(offsets)
 
 
-class DeliveryWindow(object):
+class DeliveryWindow:
     """One partition's records from ``start``, the oldest that is not finished."""
 
-    def __init__(self, group, tp, start):
-        # type: (ShareGroup, TP, int) -> None
+    def __init__(self, group: ShareGroup, tp: TP, start: int) -> None:
         self._group = group
         self._tp = tp
         self._log = group.cluster.log(*tp)
         self.start = start
-        self.delivery_counts = {}  # type: Dict[int, int]
-        self._locks = {}  # type: Dict[int, RecordLock]
-        self._finished = set()  # type: Set[int]
+        self.delivery_counts: dict[int, int] = {}
+        self._locks: dict[int, RecordLock] = {}
+        self._finished: set[int] = set()
         self._advance()
 
     @property
-    def lag(self):
-        # type: () -> int
+    def lag(self) -> int:
         return int(max(0, self._log.end - self.start - len(self._finished)))
 
-    def acquire(self, member_id, count, max_bytes):
-        # type: (str, int, int) -> Tuple[bytes, List[List[int]]]
+    def acquire(self, member_id: str, count: int, max_bytes: int) -> tuple[bytes, list[list[int]]]:
         """Lock up to `count` records. Return their batches, and [first, last, delivery count] ranges."""
         self._advance()
         read_committed = self._group.config("share.isolation.level") == "read_committed"
@@ -163,7 +146,7 @@ class DeliveryWindow(object):
             self._finished.update(set(offsets) - visible)
             offsets = sorted(visible.intersection(offsets))
             self._advance()
-        ranges = []  # type: List[List[int]]
+        ranges: list[list[int]] = []
         for offset in offsets:
             deliveries = self.delivery_counts.get(offset, 0) + 1
             self.delivery_counts[offset] = deliveries
@@ -174,8 +157,7 @@ class DeliveryWindow(object):
         self._lock(member_id, offsets)
         return data, ranges
 
-    def _skip_gaps(self, window):
-        # type: (int) -> None
+    def _skip_gaps(self, window: int) -> None:
         """Finish the offsets in the window that compaction has removed, unless a member still holds them."""
         previous = -1
         while previous < self.start < self._log.cleaned_end:
@@ -186,8 +168,7 @@ class DeliveryWindow(object):
             )
             self._advance()
 
-    def _read(self, offset, end, max_bytes):
-        # type: (int, int, int) -> Tuple[bytes, int]
+    def _read(self, offset: int, end: int, max_bytes: int) -> tuple[bytes, int]:
         """Return whole batches, at least one, and the offset after them."""
         data = bytearray()
         while offset < end and not (data and len(data) >= max_bytes):
@@ -196,11 +177,10 @@ class DeliveryWindow(object):
             offset = following if batch else end
         return bytes(data), offset
 
-    def acknowledge(self, member_id, batches):
-        # type: (str, List[AcknowledgementBatch]) -> None
+    def acknowledge(self, member_id: str, batches: list[AcknowledgementBatch]) -> None:
         """Apply all acknowledgements, or raise ApiError and apply none."""
-        kinds = {}  # type: Dict[int, int]
-        last = -1  # type: int
+        kinds: dict[int, int] = {}
+        last: int = -1
         for batch in batches:
             types = batch.acknowledge_types
             size = batch.last_offset - batch.first_offset + 1
@@ -218,21 +198,18 @@ class DeliveryWindow(object):
         self._unlock(kinds)
         self._lock(member_id, renewed)
 
-    def release(self, member_id=None):
-        # type: (Optional[str]) -> None
+    def release(self, member_id: str | None = None) -> None:
         """Release a member's records, or all."""
         self._unlock({offset: RELEASE for offset, lock in self._locks.items() if member_id in (None, lock.member_id)})
 
-    def _lock(self, member_id, offsets):
-        # type: (str, List[int]) -> None
+    def _lock(self, member_id: str, offsets: list[int]) -> None:
         if offsets:
             lock = RecordLock(member_id, offsets)
             duration = int(self._group.config("share.record.lock.duration.ms"))
             self._locks.update(dict.fromkeys(offsets, lock))
             self._group.cluster.timers.start(lock, duration, lambda: self._unlock(dict.fromkeys(lock.offsets, RELEASE)))
 
-    def _unlock(self, kinds):
-        # type: (Dict[int, int]) -> None
+    def _unlock(self, kinds: dict[int, int]) -> None:
         limit = int(self._group.config("share.delivery.count.limit"))
         for offset, kind in kinds.items():
             lock = self._locks.pop(offset)
@@ -244,8 +221,7 @@ class DeliveryWindow(object):
         self._advance()
         self._group.cluster.changed.notify_all()
 
-    def _advance(self):
-        # type: () -> None
+    def _advance(self) -> None:
         while self.start in self._finished or self.start < self._log.start:
             self._finished.discard(self.start)
             self.delivery_counts.pop(self.start, None)

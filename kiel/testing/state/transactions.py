@@ -1,15 +1,13 @@
 """The transaction coordinator's state for one transactional id (KIP-98, KIP-360, KIP-890)."""
 
+from collections.abc import Iterable
+
 from kiel.testing.state import batch_format
 from kiel.testing.state.errors import codes
+lazy from kiel.testing.state.cluster import ClusterState
+lazy from kiel.type_aliases import TP
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Iterable, Set, Tuple  # noqa: F401
-
-    from kiel.testing.state.cluster import ClusterState  # noqa: F401
-    from kiel.type_aliases import TP  # noqa: F401
-
-    Producer = Tuple[int, int]  # id and epoch
+type Producer = tuple[int, int]  # id and epoch
 
 EMPTY = "empty"
 ONGOING = "ongoing"
@@ -22,31 +20,28 @@ MAX_EPOCH = 2**15 - 2
 NO_PRODUCER = (-1, -1)
 
 
-class TransactionalId(object):
+class TransactionalId:
     """Methods that take a producer's (id, epoch) return an error code, or 0."""
 
-    def __init__(self, cluster):
-        # type: (ClusterState) -> None
+    def __init__(self, cluster: ClusterState) -> None:
         self.cluster = cluster
         self.producer_id = cluster.new_producer_id()
         self.epoch = -1
         self.state = EMPTY
         self.timeout_ms = 0
         self.start_time_ms = -1
-        self.partitions = set()  # type: Set[TP]
-        self.groups = set()  # type: Set[str]
+        self.partitions: set[TP] = set()
+        self.groups: set[str] = set()
         # The producer before the last epoch bump, which may retry or recover, unless it was fenced
         self._previous = NO_PRODUCER
 
-    def producer_error(self, producer):
-        # type: (Producer) -> int
+    def producer_error(self, producer: Producer) -> int:
         # An id without an epoch was never initialized, so Kafka would not know it.
         if producer[0] != self.producer_id or self.epoch < 0:
             return codes.INVALID_PRODUCER_ID_MAPPING
         return 0 if producer[1] == self.epoch else codes.PRODUCER_FENCED
 
-    def initialize(self, producer, timeout_ms):
-        # type: (Producer, int) -> int
+    def initialize(self, producer: Producer, timeout_ms: int) -> int:
         """Bump the epoch. An open transaction is aborted first, even for a stale epoch, and the caller retries."""
         if not 0 < timeout_ms <= self.cluster.broker_configs.integer("transaction.max.timeout.ms"):
             return codes.INVALID_TRANSACTION_TIMEOUT
@@ -64,8 +59,7 @@ class TransactionalId(object):
         self.timeout_ms = timeout_ms
         return 0
 
-    def add(self, partitions=(), groups=()):
-        # type: (Iterable[TP], Iterable[str]) -> None
+    def add(self, partitions: Iterable[TP] = (), groups: Iterable[str] = ()) -> None:
         """Add partitions or consumer groups to the transaction, and begin it if necessary."""
         if self.state != ONGOING:
             self.state = ONGOING
@@ -74,8 +68,7 @@ class TransactionalId(object):
         self.partitions.update(partitions)
         self.groups.update(groups)
 
-    def end(self, producer, committed, bumps_epoch):
-        # type: (Producer, bool, bool) -> int
+    def end(self, producer: Producer, committed: bool, bumps_epoch: bool) -> int:
         """Handle EndTxn or its retry. With `bumps_epoch` (KIP-890), an abort needs no open transaction."""
         outcome = COMMITTED if committed else ABORTED
         is_retry = bumps_epoch and producer == self._previous and self.state in (COMMITTED, ABORTED)
@@ -89,8 +82,7 @@ class TransactionalId(object):
                 return codes.INVALID_TXN_STATE
         return 0 if self.state == outcome else codes.INVALID_TXN_STATE
 
-    def complete(self, outcome, bumps_epoch):
-        # type: (str, bool) -> None
+    def complete(self, outcome: str, bumps_epoch: bool) -> None:
         """Write the markers, and apply or discard the transaction's offsets."""
         cluster = self.cluster
         committed = outcome == COMMITTED
@@ -107,15 +99,13 @@ class TransactionalId(object):
         if bumps_epoch:
             self._bump_epoch()
 
-    def _fence(self):
-        # type: () -> None
+    def _fence(self) -> None:
         """Abort the transaction without its producer. Only with KIP-890 can that producer recover its epoch."""
         self.complete(ABORTED, bumps_epoch=True)
         if self.cluster.features.get("transaction.version", 0) < 2:
             self._previous = NO_PRODUCER
 
-    def _bump_epoch(self):
-        # type: () -> None
+    def _bump_epoch(self) -> None:
         self._previous = self.producer_id, self.epoch
         if self.epoch < MAX_EPOCH:
             self.epoch += 1

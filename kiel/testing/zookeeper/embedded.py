@@ -1,17 +1,16 @@
 """EmbeddedZooKeeper: runs the in-memory ZooKeeper server in a thread of this process."""
 
 import os
+from collections.abc import Callable
+from typing import Any
 
 from kiel import settings
 from kiel.exc import ConfigurationError, UsageError
 from kiel.testing.cluster_loop import LoopThread
 from kiel.testing.zookeeper.server import ZooKeeperListener
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable  # noqa: F401
 
-
-class EmbeddedZooKeeper(object):
+class EmbeddedZooKeeper:
     """An in-memory ZooKeeper server for tests, on a free port of 127.0.0.1.
 
     ``hosts`` is a list with its "host:port" address. Pass it as ``zk_hosts``, in this process or in another.
@@ -19,32 +18,27 @@ class EmbeddedZooKeeper(object):
     Use it as a context manager or call ``close()``. Otherwise it runs until the interpreter exits.
     """
 
-    def __init__(self):
-        # type: () -> None
+    def __init__(self) -> None:
         self._pid = os.getpid()
         self._is_closed = False
         self._thread = LoopThread()
         try:
-            self._listener = self._call(ZooKeeperListener)  # type: ZooKeeperListener
+            self._listener: ZooKeeperListener = self._call(ZooKeeperListener)
         except BaseException:
             self._thread.stop()
             raise
         self.hosts = [self._listener.address]
 
-    def __enter__(self):
-        # type: () -> EmbeddedZooKeeper
+    def __enter__(self) -> EmbeddedZooKeeper:
         return self
 
-    def __exit__(self, *exception):
-        # type: (*object) -> None
+    def __exit__(self, *exception: object) -> None:
         self.close()
 
-    def __repr__(self):
-        # type: () -> str
+    def __repr__(self) -> str:
         return "<EmbeddedZooKeeper %s%s>" % (self._listener.address, " (closed)" if self._is_closed else "")
 
-    def close(self):
-        # type: () -> None
+    def close(self) -> None:
         """Disconnect all clients, and stop the server and its thread. Safe to call twice."""
         # A forked child has no thread that could run this.
         if self._is_closed or self._pid != os.getpid():
@@ -55,8 +49,7 @@ class EmbeddedZooKeeper(object):
             self._is_closed = True
             self._thread.stop()
 
-    def expire_session(self, member):
-        # type: (str) -> None
+    def expire_session(self, member: str) -> None:
         """Expire a member's session immediately. The member loses its partitions, and rejoins with a new session.
 
         :param member: the ``name`` of a GroupedConsumer, or the member name given to a PartitionAllocator. If several
@@ -66,8 +59,7 @@ class EmbeddedZooKeeper(object):
         """
         self._call(self._expire_session, settings.text("member", member))
 
-    def _expire_session(self, member):
-        # type: (str) -> None
+    def _expire_session(self, member: str) -> None:
         state = self._listener.state
         sessions = [
             session
@@ -81,8 +73,7 @@ class EmbeddedZooKeeper(object):
         for session in sessions:
             state.expire(session)
 
-    def _call(self, function, *args):
-        # type: (Callable[..., Any], *Any) -> Any
+    def _call(self, function: Callable[..., Any], *args: Any) -> Any:
         if self._is_closed:
             raise UsageError("this EmbeddedZooKeeper is closed")
         if self._pid != os.getpid():

@@ -3,6 +3,7 @@
 import os
 import socket
 import struct
+from typing import Any
 
 from kazoo.exceptions import UnimplementedError
 from tornado import gen, iostream, netutil, tcpserver
@@ -12,11 +13,7 @@ from kiel.exc import ProtocolError
 from kiel.testing.server import BrokerTimers
 from kiel.testing.zookeeper import wire
 from kiel.testing.zookeeper.state import ZooKeeperState
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, Optional  # noqa: F401
-
-    from kiel.testing.zookeeper.state import Session  # noqa: F401
+lazy from kiel.testing.zookeeper.state import Session
 
 log = escaping.logger(__name__)
 
@@ -25,20 +22,18 @@ MAX_REQUEST_BYTES = 0xFFFFF
 
 
 class ZooKeeperListener(tcpserver.TCPServer):
-    def __init__(self):
-        # type: () -> None
-        super(ZooKeeperListener, self).__init__()
+    def __init__(self) -> None:
+        super().__init__()
         self.state = ZooKeeperState(BrokerTimers())
         # Session ids start at 1, so only this tells apart a client of an earlier server on the same port.
         self._password = os.urandom(16)
-        self._serving = {}  # type: Dict[ClientConnection, Any]  # the Future of each connection's end
+        self._serving: dict[ClientConnection, Any] = {}  # the Future of each connection's end
         sockets = netutil.bind_sockets(0, "127.0.0.1", socket.AF_INET)
         self.address = "%s:%d" % sockets[0].getsockname()
         self.add_sockets(sockets)
 
     @gen.coroutine
-    def handle_stream(self, stream, address):
-        # type: (iostream.IOStream, Any) -> Any
+    def handle_stream(self, stream: iostream.IOStream, address: Any) -> Any:
         connection = ClientConnection(self.state, stream, self._password)
         self._serving[connection] = connection.serve()
         try:
@@ -47,8 +42,7 @@ class ZooKeeperListener(tcpserver.TCPServer):
             del self._serving[connection]
 
     @gen.coroutine
-    def close(self):
-        # type: () -> Any
+    def close(self) -> Any:
         self.stop()
         self.state.stop()
         for connection in self._serving:
@@ -56,34 +50,30 @@ class ZooKeeperListener(tcpserver.TCPServer):
         yield list(self._serving.values())
 
 
-class ClientConnection(object):
+class ClientConnection:
     """One client's TCP connection. Its session outlives it until the session timeout."""
 
-    def __init__(self, state, stream, password):
-        # type: (ZooKeeperState, iostream.IOStream, bytes) -> None
+    def __init__(self, state: ZooKeeperState, stream: iostream.IOStream, password: bytes) -> None:
         self._state = state
         self._stream = stream
         self._password = password
         stream.set_nodelay(True)
 
-    def notify(self, event_type, path):
-        # type: (str, str) -> None
+    def notify(self, event_type: str, path: str) -> None:
         self._send(wire.encode_event(event_type, path))
 
-    def hang_up(self):
-        # type: () -> None
+    def hang_up(self) -> None:
         if self._stream.closed():
             return
         try:
             # A forked child may have a copy of the socket, and close() alone would then not disconnect the client.
             self._stream.socket.shutdown(socket.SHUT_RDWR)
-        except socket.error:
+        except OSError:
             log.debug("A client of EmbeddedZooKeeper has already disconnected")
         self._stream.close()
 
     @gen.coroutine
-    def serve(self):
-        # type: () -> Any
+    def serve(self) -> Any:
         try:
             session = self._open_session((yield self._receive()))
             while session is not None:
@@ -98,8 +88,7 @@ class ClientConnection(object):
         finally:
             self.hang_up()
 
-    def _open_session(self, data):
-        # type: (bytes) -> Optional[Session]
+    def _open_session(self, data: bytes) -> Session | None:
         if not self._state.is_up:
             return None
         request = wire.decode_connect(data)
@@ -112,8 +101,7 @@ class ClientConnection(object):
             self._send(wire.encode_connected(session.id, request.time_out, self._password))
         return session
 
-    def _respond(self, session, data):
-        # type: (Session, bytes) -> None
+    def _respond(self, session: Session, data: bytes) -> None:
         xid, request = wire.decode_request(data)
         result = self._state.handle(session, request)
         if isinstance(result, UnimplementedError):
@@ -125,8 +113,7 @@ class ClientConnection(object):
         self._send(wire.encode_response(xid, self._state.zxid, request, result))
 
     @gen.coroutine
-    def _receive(self):
-        # type: () -> Any
+    def _receive(self) -> Any:
         (size,) = struct.unpack(">I", (yield self._stream.read_bytes(4)))
         if size > MAX_REQUEST_BYTES:
             raise ProtocolError(
@@ -135,7 +122,6 @@ class ClientConnection(object):
             )
         return (yield self._stream.read_bytes(size))
 
-    def _send(self, message):
-        # type: (bytes) -> None
+    def _send(self, message: bytes) -> None:
         if not self._stream.closed():
             futures.keep_quiet(self._stream.write(wire.encode_buffer(message)))

@@ -7,18 +7,16 @@ rules on a real server.
 import functools
 import itertools
 import posixpath
+from collections.abc import Callable
+from typing import Any
 
 from kazoo import exceptions
 from kazoo.protocol import serialization as requests
 from kazoo.protocol.states import EventType
 
 from kiel.testing.zookeeper import znodes
-
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Callable, Dict, List, Optional, Set, Tuple  # noqa: F401
-
-    from kiel.testing.server import BrokerTimers  # noqa: F401
-    from kiel.testing.zookeeper.server import ClientConnection  # noqa: F401
+lazy from kiel.testing.server import BrokerTimers
+lazy from kiel.testing.zookeeper.server import ClientConnection
 
 # The kinds of watch that each event triggers
 DATA = "data"
@@ -31,45 +29,41 @@ TRIGGERED = {
 }
 
 
-def watch_kind(request):
-    # type: (Any) -> str
+def watch_kind(request: Any) -> str:
     return CHILDREN if isinstance(request, requests.GetChildren) else DATA
 
 
-class Session(object):
+class Session:
     """`timeout` is in seconds."""
 
-    def __init__(self, session_id, timeout):
-        # type: (int, float) -> None
+    def __init__(self, session_id: int, timeout: float) -> None:
         self.id = session_id
         self.timeout = timeout
-        self.connection = None  # type: Optional[ClientConnection]
+        self.connection: ClientConnection | None = None
         self.has_expired = False
 
 
-class ZooKeeperState(object):
+class ZooKeeperState:
     """Each of ``on_change`` is called with the EventType, the path and the Znode. ``on_expiry`` get the Session.
 
     A connection needs only ``notify(event_type, path)`` and ``hang_up()``, and `timers` ``start()`` and ``cancel()``.
     """
 
-    def __init__(self, timers):
-        # type: (BrokerTimers) -> None
+    def __init__(self, timers: BrokerTimers) -> None:
         self.is_up = True
         self.zxid = 0
-        self.sessions = {}  # type: Dict[int, Session]
-        self.on_change = []  # type: List[Callable[[str, str, znodes.Znode], None]]
-        self.on_expiry = []  # type: List[Callable[[Session], None]]
+        self.sessions: dict[int, Session] = {}
+        self.on_change: list[Callable[[str, str, znodes.Znode], None]] = []
+        self.on_expiry: list[Callable[[Session], None]] = []
         self._timers = timers
         self._tree = {"/": znodes.ROOT}
         self._session_ids = itertools.count(1)
         # {connection: the (kind, path) that it watches}
-        self._watches = {}  # type: Dict[ClientConnection, Set[Tuple[str, str]]]
+        self._watches: dict[ClientConnection, set[tuple[str, str]]] = {}
 
     # Sessions
 
-    def connect(self, connection, session_id, timeout):
-        # type: (ClientConnection, Optional[int], float) -> Optional[Session]
+    def connect(self, connection: ClientConnection, session_id: int | None, timeout: float) -> Session | None:
         """Return the Session, which is new if `session_id` is None. Return None if it has expired."""
         if session_id is None:
             session_id = next(self._session_ids)
@@ -82,57 +76,48 @@ class ZooKeeperState(object):
             self._renew(session)
         return session
 
-    def stop(self):
-        # type: () -> None
+    def stop(self) -> None:
         self.is_up = False
         for session in self.sessions.values():
             self._timers.cancel(session)
             self._disconnect(session)
 
-    def start(self):
-        # type: () -> None
+    def start(self) -> None:
         """Restart with the same data. Every session gets its whole timeout again."""
         self.is_up = True
         for session in self.sessions.values():
             self._renew(session)
 
-    def expire(self, session):
-        # type: (Session) -> None
+    def expire(self, session: Session) -> None:
         session.has_expired = True
         for callback in self.on_expiry:
             callback(session)
         self._end(session)
         self._disconnect(session)
 
-    def ephemeral_paths(self, session):
-        # type: (Session) -> List[str]
+    def ephemeral_paths(self, session: Session) -> list[str]:
         return [path for path, znode in self._tree.items() if znode.session is session]
 
-    def _renew(self, session):
-        # type: (Session) -> None
+    def _renew(self, session: Session) -> None:
         self._timers.start(session, int(round(session.timeout * 1000)), functools.partial(self.expire, session))
 
-    def _disconnect(self, session):
-        # type: (Session) -> None
+    def _disconnect(self, session: Session) -> None:
         if session.connection is not None:
             del self._watches[session.connection]
             session.connection.hang_up()
             session.connection = None
 
-    def _end(self, session):
-        # type: (Session) -> None
+    def _end(self, session: Session) -> None:
         self._timers.cancel(session)
         del self.sessions[session.id]
         self._write(session, [requests.Delete(path, znodes.ANY_VERSION) for path in self.ephemeral_paths(session)])
 
     # Requests
 
-    def is_serving(self, connection):
-        # type: (ClientConnection) -> bool
+    def is_serving(self, connection: ClientConnection) -> bool:
         return connection in self._watches
 
-    def handle(self, session, request):
-        # type: (Session, Any) -> Any
+    def handle(self, session: Session, request: Any) -> Any:
         """Return the result, or the ZookeeperError that is the response. The session must have a connection."""
         assert session.connection is not None
         self._renew(session)
@@ -150,8 +135,7 @@ class ZooKeeperState(object):
             return None
         return exceptions.UnimplementedError()
 
-    def _read(self, connection, request):
-        # type: (ClientConnection, Any) -> Any
+    def _read(self, connection: ClientConnection, request: Any) -> Any:
         znode = self._tree.get(request.path)
         if znode is None and not isinstance(request, requests.Exists):
             return exceptions.NoNodeError()
@@ -165,8 +149,7 @@ class ZooKeeperState(object):
             return znode.data, znodes.stat(znode)
         return znodes.stat(znode)
 
-    def _write(self, session, operations):
-        # type: (Session, List[Any]) -> List[Any]
+    def _write(self, session: Session, operations: list[Any]) -> list[Any]:
         """Apply all operations or none, and return a result or an error for each."""
         self.zxid += 1
         transaction = znodes.Transaction(self._tree, session, self.zxid)
@@ -186,8 +169,7 @@ class ZooKeeperState(object):
                 self._trigger(EventType.CHILD, posixpath.dirname(path))
         return results
 
-    def _trigger(self, event_type, path):
-        # type: (str, str) -> None
+    def _trigger(self, event_type: str, path: str) -> None:
         triggered = {(kind, path) for kind in TRIGGERED[event_type]}
         for connection, watches in self._watches.items():
             if watches & triggered:

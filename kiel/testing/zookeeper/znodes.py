@@ -2,15 +2,13 @@
 
 import collections
 import posixpath
+from typing import Any
 
 from kazoo import exceptions
 from kazoo.protocol import serialization as requests
 from kazoo.protocol.states import EventType, ZnodeStat
 
-if False:  # Python 2.7 has no typing module.
-    from typing import Any, Dict, List, Tuple  # noqa: F401
-
-    from kiel.testing.zookeeper.state import Session  # noqa: F401
+lazy from kiel.testing.zookeeper.state import Session
 
 PERSISTENT = 0
 EPHEMERAL = 1
@@ -21,15 +19,13 @@ Znode = collections.namedtuple("Znode", "data session czxid mzxid pzxid version 
 ROOT = Znode(b"", None, 0, 0, 0, 0, 0, 0)
 
 
-def children(tree, path):
-    # type: (Dict[str, Znode], str) -> List[str]
+def children(tree: dict[str, Znode], path: str) -> list[str]:
     prefix = path.rstrip("/") + "/"
     descendants = [each[len(prefix) :] for each in tree if each.startswith(prefix)]
     return [name for name in descendants if name and "/" not in name]
 
 
-def stat(znode):
-    # type: (Znode) -> ZnodeStat
+def stat(znode: Znode) -> ZnodeStat:
     return ZnodeStat(
         czxid=znode.czxid,
         mzxid=znode.mzxid,
@@ -45,18 +41,16 @@ def stat(znode):
     )
 
 
-class Transaction(object):
+class Transaction:
     """Applies a session's operations to a copy of a tree. ``changes`` lists each (EventType, path, Znode)."""
 
-    def __init__(self, tree, session, zxid):
-        # type: (Dict[str, Znode], Session, int) -> None
+    def __init__(self, tree: dict[str, Znode], session: Session, zxid: int) -> None:
         self.tree = dict(tree)
-        self.changes = []  # type: List[Tuple[str, str, Znode]]
+        self.changes: list[tuple[str, str, Znode]] = []
         self._session = session
         self._zxid = zxid
 
-    def apply(self, operation):
-        # type: (Any) -> Any
+    def apply(self, operation: Any) -> Any:
         """Return the result of a Create, SetData, Delete or CheckVersion, or raise its ZookeeperError."""
         if isinstance(operation, requests.Create):
             return self._create(operation)
@@ -72,14 +66,12 @@ class Transaction(object):
             self._delete(path)
         return True
 
-    def _require(self, path):
-        # type: (str) -> Znode
+    def _require(self, path: str) -> Znode:
         if path not in self.tree:
             raise exceptions.NoNodeError()
         return self.tree[path]
 
-    def _create(self, operation):
-        # type: (requests.Create) -> str
+    def _create(self, operation: requests.Create) -> str:
         path = operation.path
         if operation.flags not in (PERSISTENT, EPHEMERAL):
             raise exceptions.UnimplementedError()
@@ -93,8 +85,7 @@ class Transaction(object):
         self._update_parent(path, 1)
         return path
 
-    def _delete(self, path):
-        # type: (str) -> None
+    def _delete(self, path: str) -> None:
         if path == "/":
             raise exceptions.BadArgumentsError()
         if self.tree[path].child_count:
@@ -102,8 +93,7 @@ class Transaction(object):
         self.changes.append((EventType.DELETED, path, self.tree.pop(path)))
         self._update_parent(path, -1)
 
-    def _update_parent(self, path, added_children):
-        # type: (str, int) -> None
+    def _update_parent(self, path: str, added_children: int) -> None:
         parent_path = posixpath.dirname(path)
         parent = self.tree[parent_path]
         self.tree[parent_path] = parent._replace(

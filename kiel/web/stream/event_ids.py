@@ -8,15 +8,12 @@ The compact form has one "~base.bits" per block of partitions. `bits` is URL-saf
 an unknown offset, otherwise 1 plus the offset's distance from `base`.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 import re
-from typing import Dict, List, Optional, Tuple
 
 # A position as the plain form of each block. Consecutive records share all blocks but one, which saves memory.
-Blocks = Tuple[str, ...]
+Blocks = tuple[str, ...]
 
 # Partitions per block. It is part of the compact form: a multiple of 24 needs no base64 padding at any width.
 BLOCK = 48
@@ -28,10 +25,10 @@ _PLAIN = re.compile(r"\d{0,19}(\.\d{0,19}){0,99999}", re.ASCII)
 _COMPACT = re.compile(r"(~\d{1,19}\.([\w-]{8}){1,64}){1,2100}", re.ASCII)
 
 
-def advance(blocks: Blocks, offsets: Dict[int, int]) -> Blocks:
+def advance(blocks: Blocks, offsets: dict[int, int]) -> Blocks:
     """Return the position with each partition moved forward to its offset in `offsets`."""
     result = list(blocks)
-    changed: Dict[int, List[str]] = {}
+    changed: dict[int, list[str]] = {}
     count = max(offsets, default=-1) // BLOCK + 1
     while len(result) < count:
         if result:
@@ -58,12 +55,12 @@ def encode(blocks: Blocks) -> str:
     return min(plain, "".join(map(_pack, blocks)), key=len)
 
 
-def format_event_id(offsets: Dict[int, int]) -> str:
+def format_event_id(offsets: dict[int, int]) -> str:
     """Return the event id for {partition: next offset}."""
     return encode(advance((), offsets))
 
 
-def parse_event_id(event_id: str) -> Optional[Dict[int, int]]:
+def parse_event_id(event_id: str) -> dict[int, int] | None:
     """Parse an event id into {partition: next offset}; return None if it is invalid."""
     if _COMPACT.fullmatch(event_id):
         event_id = ".".join(map(_unpack, event_id[1:].split("~")))

@@ -1,10 +1,8 @@
 """Loads a topic's latest records, across all partitions, when a TopicStream connects."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
-from typing import Callable, Dict, Iterator, List, Set, Tuple
+from collections.abc import Callable, Iterator
 
 from kiel import Record, clock, escaping, futures
 from kiel.clients import internal_api
@@ -13,7 +11,7 @@ from kiel.consuming.deserializer_holds import OUTAGE, classify
 from kiel.exc import DeadlineError, DeserializationError
 
 # A record, and its size in bytes
-SizedRecord = Tuple[Record, int]
+SizedRecord = tuple[Record, int]
 
 log = escaping.logger(__name__)
 
@@ -54,13 +52,13 @@ class StartupBackfill:
         self._max_bytes = max_bytes
         self._measure = measure
         # {partition: records read} and {partition: the offset at which they start}
-        self._found: Dict[int, List[SizedRecord]] = {}
-        self._starts: Dict[int, int] = {}
+        self._found: dict[int, list[SizedRecord]] = {}
+        self._starts: dict[int, int] = {}
         # The same for the current pass, which has not reached those records yet
-        self._older: Dict[int, List[SizedRecord]] = {}
-        self._older_starts: Dict[int, int] = {}
+        self._older: dict[int, list[SizedRecord]] = {}
+        self._older_starts: dict[int, int] = {}
         # Partitions whose oldest records were discarded, so that still older ones are not needed
-        self._trimmed: Set[int] = set()
+        self._trimmed: set[int] = set()
 
     async def read(self, latest: int) -> None:
         """Read the backfill, starting with `latest` records per partition. The consumer resumes after it."""
@@ -109,7 +107,7 @@ class StartupBackfill:
                 await self._trim()
                 break
 
-    async def _trim(self) -> Dict[int, int]:
+    async def _trim(self) -> dict[int, int]:
         """Discard the records beyond the limits. Return {partition: estimated number of older records needed}."""
         older, newest = await futures.in_slices(self._compare())
         await futures.in_slices(itertools.starmap(self._keep, newest.items()))
@@ -120,12 +118,12 @@ class StartupBackfill:
         """Return how many offsets to go back in one of `partitions` partitions that may have `more` records."""
         return min(max(more // partitions, loaded // GROWTH, 1), loaded * GROWTH)
 
-    def _compare(self) -> Iterator[Tuple[Dict[int, int], Dict[int, int]]]:
+    def _compare(self) -> Iterator[tuple[dict[int, int], dict[int, int]]]:
         """Scan the records newest first, in short steps, until a limit is reached.
 
         Yields ({partition: estimated number of older records needed}, {partition: number of records to keep}).
         """
-        older: Dict[int, int] = {}
+        older: dict[int, int] = {}
         newest = dict.fromkeys(self._found, 0)
         yield older, newest
         size = 0
@@ -155,7 +153,7 @@ class StartupBackfill:
             starts[partition] = records[len(records) - count - 1][0].offset + 1
             del records[: len(records) - count]
 
-    async def _read_older(self, starts: Dict[int, int], deadline: float) -> None:
+    async def _read_older(self, starts: dict[int, int], deadline: float) -> None:
         """Read from `starts` up to the records already loaded, then restore each partition's position."""
         consumer = self._consumer
         topic = self._topic
@@ -202,7 +200,7 @@ class StartupBackfill:
             return DeadlineError("timed out deserializing the latest records of topic %s: %s" % (self._topic, reason))
         return DeadlineError("timed out fetching the latest records of topic %s" % self._topic)
 
-    async def _consume(self, max_records: int) -> List[SizedRecord]:
+    async def _consume(self, max_records: int) -> list[SizedRecord]:
         try:
             return list(map(self._measure, await self._consumer.consume_records(self._topic, max_records=max_records)))
         except DeserializationError as error:
@@ -211,7 +209,7 @@ class StartupBackfill:
                 log.warning("%s; the record is not sent to browsers", error)
             return []
 
-    def positions(self) -> Dict[int, int]:
+    def positions(self) -> dict[int, int]:
         """Return {partition: the offset from which the backfill is complete}, including empty partitions."""
         # The consumer's position may be past a transaction marker, unlike an event id from another process, so it is
         # not used. A partition whose leader was unavailable starts at its first record.

@@ -7,11 +7,10 @@ could do more than frame it: with compression, an application's override, or ear
 Writing a 300-byte server-sent event takes 8,000 instructions this way, and 51,000 through Tornado's methods.
 """
 
-from __future__ import annotations
-
 import asyncio
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Callable, Optional
+from typing import Any
 
 from tornado import concurrent, http1connection, iostream, web, websocket
 
@@ -32,7 +31,7 @@ class Transport:
         self._handler = handler
         self._socket = socket
         self._written: asyncio.Future[None] = futures.resolved(None)
-        self._frame: Optional[Callable[[bytes], bytes]] = None
+        self._frame: Callable[[bytes], bytes] | None = None
         if type(socket) in (iostream.IOStream, iostream.SSLIOStream) and hasattr(handler, "_headers"):
             self._frame = self._framing(handler._headers)  # noqa: SLF001
 
@@ -59,7 +58,7 @@ class Transport:
     def _is_ready(self) -> bool:
         return not (self._socket.writing() or self._socket.closed())
 
-    def _framing(self, headers: Any) -> Optional[Callable[[bytes], bytes]]:
+    def _framing(self, headers: Any) -> Callable[[bytes], bytes] | None:
         """Return the function that frames a message as Tornado would, or None if Tornado must do it."""
         raise NotImplementedError
 
@@ -72,7 +71,7 @@ class Transport:
 
 
 class EventStreamTransport(Transport):
-    def _framing(self, headers: Any) -> Optional[Callable[[bytes], bytes]]:
+    def _framing(self, headers: Any) -> Callable[[bytes], bytes] | None:
         handler = self._handler
         transforms = getattr(handler, "_transforms", None)
         is_plain = (
@@ -113,7 +112,7 @@ class WebSocketTransport(Transport):
         self._is_closing = getattr(handler.ws_connection, "is_closing", bool)
         super().__init__(handler, socket)
 
-    def _framing(self, headers: Any) -> Optional[Callable[[bytes], bytes]]:
+    def _framing(self, headers: Any) -> Callable[[bytes], bytes] | None:
         is_standard = type(self._handler.ws_connection) is getattr(websocket, "WebSocketProtocol13", None)
         if self._is_overridden or not is_standard or "Sec-WebSocket-Extensions" in headers:
             return None

@@ -23,7 +23,7 @@ INCREMENTAL = ["cooperative", "kip_848", pytest.param("zookeeper", marks=pytest.
 KINDS = ["eager"] + INCREMENTAL
 
 
-class Group(object):
+class Group:
     def __init__(self, kind, cluster, zookeeper=None):
         self.kind = kind
         self.cluster = cluster

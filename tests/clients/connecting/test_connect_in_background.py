@@ -236,7 +236,7 @@ def test_setting_must_be_a_flag():
         kiel.Producer("localhost:9092", connect_in_background="yes")
 
 
-class LateZooKeeper(object):
+class LateZooKeeper:
     """An address that refuses connections until ``start``."""
 
     def __init__(self, server):

@@ -16,7 +16,7 @@ from tests.support.waiting import failure, until
 SASL_AUTHENTICATION_FAILED = 58
 
 
-class Authenticator(object):
+class Authenticator:
     """Makes a broker require OAUTHBEARER and reject the next `refusals` tokens."""
 
     def __init__(self, broker):

@@ -18,7 +18,7 @@ class CommitsFirst(kiel.SingleConsumer):
 
     @gen.coroutine
     def consume(self, topic, start=None):
-        values = yield super(CommitsFirst, self).consume(topic, self.BEGINNING)
+        values = yield super().consume(topic, self.BEGINNING)
         self.stored = self.offsets[topic][0]
         yield gen.sleep(0.01)
         raise gen.Return(values)
@@ -30,11 +30,11 @@ def member_with(cluster, change):
 
         @gen.coroutine
         def consume(self, topic, start=None):
-            raise gen.Return(change((yield super(Subclass, self).consume(topic))))
+            raise gen.Return(change((yield super().consume(topic))))
 
         def give_back(self, topic=None, handled=0):
             self.given_back += 1
-            super(Subclass, self).give_back(topic, handled)
+            super().give_back(topic, handled)
 
     return connected(Subclass(cluster.brokers, GROUP, ["t"], auto_offset_reset="earliest"))
 
@@ -110,7 +110,7 @@ def test_close_acknowledges_no_part_of_a_reordered_batch(cluster):
 
 @on_loop()
 def test_batch_of_a_failed_override_is_redelivered(cluster, logbook):
-    errors = [IOError("the audit log is unavailable")]
+    errors = [OSError("the audit log is unavailable")]
 
     def audit(values):
         if 500 in values and errors:
@@ -168,7 +168,7 @@ def test_own_group_commits_other_partitions_beside_a_failing_record(kiel_cluster
 @on_loop()
 def test_failing_give_back_loses_no_record(cluster, logbook):
     def give_back(topic, handled):
-        raise IOError("the audit log is unavailable")
+        raise OSError("the audit log is unavailable")
 
     consumer = yield member_with(cluster, list)
     consumer.give_back = give_back

@@ -15,7 +15,7 @@ PARTITIONS = 12
 TICKS = 30
 
 
-class Sink(object):
+class Sink:
     """Its values are [partition, offset, arrival time]. Times are in seconds."""
 
     def __init__(self, interval=0, has_retry_after=False, outage=0, largest=500, duration=0.02):
@@ -34,7 +34,7 @@ class Sink(object):
         if wait > 0 and self._has_retry_after:
             raise kiel.Retry("refused", after_ms=math.ceil(wait) * 1000)
         if wait > 0 or len(values) > self._largest:
-            raise IOError("refused")
+            raise OSError("refused")
         self._accepts_at = clock.now() + self._interval
         yield gen.sleep(self._duration)
         for partition, offset, arrival in values:
@@ -78,7 +78,7 @@ def test_loop_keeps_up(kiel_cluster, logbook, name):
 @pytest.mark.parametrize("cause", ["timeout", "bad record"])
 @on_loop(120)
 def test_batches_keep_a_size_that_the_sink_has_accepted(kiel_cluster, logbook, cause):
-    timeouts = [IOError("refused")] if cause == "timeout" else []
+    timeouts = [OSError("refused")] if cause == "timeout" else []
     batches = []
 
     @gen.coroutine
@@ -88,7 +88,7 @@ def test_batches_keep_a_size_that_the_sink_has_accepted(kiel_cluster, logbook, c
             raise timeouts.pop()
         # The handler skips the bad record once it is alone.
         if 20 in values and cause == "bad record" and len(values) > 1:
-            raise IOError("refused")
+            raise OSError("refused")
         batches.append(values)
 
     kiel_cluster.create_topic("t", 1)
@@ -109,7 +109,7 @@ def test_loop_keeps_up_with_frequent_bad_records(kiel_cluster, logbook, size, sp
 
     def handle(values):
         if len(values) > 1 and any(number % spacing == 0 for number, _ in values):
-            raise IOError("refused")
+            raise OSError("refused")
         delays.extend(clock.now() - arrival for _, arrival in values)
 
     kiel_cluster.create_topic("t", 3)

@@ -96,7 +96,7 @@ def test_job_commits_the_batch_of_a_handler_that_has_just_returned(cluster, is_a
     assert (yield committed_offset(cluster)) == 1000
 
 
-@pytest.mark.parametrize("error, committed", [(None, 500), (IOError("the disk is full"), 0)])
+@pytest.mark.parametrize("error, committed", [(None, 500), (OSError("the disk is full"), 0)])
 @on_loop()
 def test_early_acknowledgement_counts_only_if_the_call_succeeds(cluster, logbook, error, committed):
     consumer = yield start_member(cluster, autocommit=True)

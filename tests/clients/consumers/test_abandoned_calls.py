@@ -41,7 +41,7 @@ def completion(call):
 @gen.coroutine
 def failing():
     yield gen.moment
-    raise IOError("down")
+    raise OSError("down")
 
 
 @gen.coroutine
@@ -323,7 +323,7 @@ def test_run_sync_and_overrides_read_their_results():
     class Doubling(kiel.SingleConsumer):
         @gen.coroutine
         def consume(self, topic, **options):
-            values = yield super(Doubling, self).consume(topic, **options)
+            values = yield super().consume(topic, **options)
             raise gen.Return([2 * each for each in values])
 
     loop = ioloop.IOLoop()

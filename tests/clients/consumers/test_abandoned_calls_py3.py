@@ -34,7 +34,7 @@ async def member(monkeypatch):
 
 def failed():
     future = asyncio.Future()
-    future.set_exception(IOError("down"))
+    future.set_exception(OSError("down"))
     return future
 
 

@@ -188,7 +188,7 @@ def test_loop_retries_handler_before_held_record(cluster, logbook, batch):
     fill(cluster)
     consumer = yield member_of(cluster)
     handled = []
-    failures = [IOError("sink is down")] * 2
+    failures = [OSError("sink is down")] * 2
 
     def handle(item):
         values = item if batch else [item]

@@ -74,7 +74,7 @@ def test_zero_timeout_gets_through_slow_overrides():
         def determine_offsets(self, topic, start=None):
             lookups.append(start)
             yield gen.sleep(0.4)
-            yield super(Slow, self).determine_offsets(topic, start)
+            yield super().determine_offsets(topic, start)
 
     with cluster_with([1]) as cluster:
         consumer = yield connected(Slow(cluster.brokers, connect_in_background=True))

@@ -2,7 +2,6 @@
 
 import concurrent.futures
 import errno
-import socket
 import uuid
 
 import pytest
@@ -20,7 +19,7 @@ from tests.support.single_consumers import single_consumer, take
 from tests.support.waiting import failure, until
 
 # A ConnectionError on Python 3
-REFUSED = socket.error(errno.ECONNREFUSED, "registry is down")
+REFUSED = OSError(errno.ECONNREFUSED, "registry is down")
 
 
 @pytest.fixture(params=["single", "managed", pytest.param("grouped", marks=[pytest.mark.kafka, pytest.mark.slow])])
@@ -49,7 +48,7 @@ def reach_hold(consumer):
     return consume_until(consumer, lambda values: sorted(values) == [1, 4, 5] and held(consumer))
 
 
-class Registry(object):
+class Registry:
     """A deserializer that raises ``error`` for the value 2."""
 
     def __init__(self, error=REFUSED):
@@ -135,7 +134,7 @@ def test_executor_deserializer_passes_tombstones_and_skips_invalid_values(logboo
     logbook.expect("is skipped")
 
 
-@pytest.mark.parametrize("error", [REFUSED, socket.timeout(), gen.TimeoutError(), Retry(after_ms=150)])
+@pytest.mark.parametrize("error", [REFUSED, TimeoutError(), gen.TimeoutError(), Retry(after_ms=150)])
 @on_loop()
 def test_transient_error_with_on_error_raise_retries_record_after_backoff(error, logbook):
     with scripted_group(1) as cluster:

@@ -226,7 +226,7 @@ def test_until_a_time_splits_the_topic_into_adjacent_windows(cluster):
     async def main():
         produce_ages(cluster, 0, 9, 5, 1)
         produce_ages(cluster, 1, 8, 7)
-        earlier = datetime.datetime.now(datetime.timezone.utc) - hours(7.5)
+        earlier = datetime.datetime.now(datetime.UTC) - hours(7.5)
         async with kiel.SingleConsumer(cluster.brokers) as consumer:
             windows = [sorted(await read(consumer, "parts", end)) for end in (earlier, hours(2), END)]
             assert windows == [[8, 9], [5, 7], [1]]

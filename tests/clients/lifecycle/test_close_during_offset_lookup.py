@@ -20,7 +20,7 @@ class StalledConsumer(kiel.SingleConsumer):
 
     @gen.coroutine
     def send(self, requests, *arguments, **options):
-        results = yield super(StalledConsumer, self).send(requests, *arguments, **options)
+        results = yield super().send(requests, *arguments, **options)
         if self.should_stall and any(request.api == "offset" for request in requests.values()):
             self.is_stalled = True
             yield until(lambda: self.cluster.stopped)

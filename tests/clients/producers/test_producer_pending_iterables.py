@@ -23,7 +23,7 @@ def small_producer(cluster, transactional_id=None):
     return connected_producer(cluster, transactional_id=transactional_id, buffer_bytes=4096, linger_ms=60000)
 
 
-class Endless(object):
+class Endless:
     """An endless iterable that reports the given length. If that is None, len() raises TypeError."""
 
     def __init__(self, length):

@@ -90,7 +90,7 @@ def test_none_lets_a_loop_retry_an_override_without_offsets_yet(cluster, logbook
         def determine_offsets(self, topic, start=None):
             if errors:
                 raise errors.pop()
-            yield super(Subclass, self).determine_offsets(topic, self.BEGINNING)
+            yield super().determine_offsets(topic, self.BEGINNING)
 
     cluster.produce("parts", 0, partition=0)
     consumer = Subclass(cluster.brokers, out_of_range_reset="none")

@@ -19,7 +19,7 @@ def test_record_written_after_an_empty_timestamp_lookup_is_delivered(cluster):
 
     async def main():
         async with Consumer(cluster.brokers, max_wait_time=20) as consumer:
-            start = datetime.datetime.now(datetime.timezone.utc)
+            start = datetime.datetime.now(datetime.UTC)
             values = []
             while not consumer.offsets["events"].get(0):
                 values += await consumer.consume("events", start=start)

@@ -294,7 +294,7 @@ def test_commit_request_omits_unknown_positions(offset):
 
 class StoredOffsetsConsumer(ManagedConsumer):
     def __init__(self, brokers, group, topics, store, **options):
-        super(StoredOffsetsConsumer, self).__init__(brokers, group, topics, **options)
+        super().__init__(brokers, group, topics, **options)
         self.store = store
 
     @gen.coroutine

@@ -25,7 +25,7 @@ TOPICS = re.compile("kept|come-")
 TOPICS_PER_CYCLE = 10
 
 
-class Reader(object):
+class Reader:
     """An application that consumes each subscribed topic by name, or all of them without naming one."""
 
     def __init__(self, consumer, by_name):

@@ -86,7 +86,7 @@ def test_table_finds_an_added_partition_within_seconds(cluster, logbook):
             for partition in 1, 2:
                 await admin.create_partitions({"events": partition + 1})
                 cluster.produce("events", 10 * partition, key="tea", partition=partition)
-                await until(lambda: table["tea"] == 10 * partition, 10)  # noqa: B023
+                await until(lambda: table["tea"] == 10 * partition, 10)
 
     run(main())
     logbook.expect("has keys in several partitions")

@@ -116,7 +116,7 @@ async def test_seek_to_end_keeps_an_open_transaction(cluster, connect):
 @single
 @async_test
 async def test_time_lookups_see_past_an_open_transaction(cluster, connect):
-    now = datetime.datetime.now(datetime.timezone.utc)
+    now = datetime.datetime.now(datetime.UTC)
     async with open_transaction(cluster, timestamp=now - hours(5)), await connect() as consumer:
         produce_ages(cluster, 0, 4, 1)
         assert (await consumer.offsets_for_times({"parts": {0: now - hours(2)}}))["parts"][0].offset == 2

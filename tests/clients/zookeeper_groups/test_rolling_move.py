@@ -18,7 +18,7 @@ SUPERSEDED = "the group has members in Kafka"
 OPTIONS = dict(max_wait_time=20, auto_commit_interval_ms=10, retry_backoff_ms=10)
 
 
-class Group(object):
+class Group:
     def __init__(self, cluster, zookeeper):
         self.cluster = cluster
         self._zookeeper = zookeeper

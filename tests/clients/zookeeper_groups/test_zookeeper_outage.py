@@ -35,7 +35,7 @@ class BlockableRelay(Relay):
     """A relay in front of ZooKeeper. While it is blocked, its clients receive no responses."""
 
     def __init__(self, port):
-        super(BlockableRelay, self).__init__(port)
+        super().__init__(port)
         self.address = "127.0.0.1:%d" % self.port
         self._is_blocked = False
         self._streams = set()
@@ -43,7 +43,7 @@ class BlockableRelay(Relay):
     def handle_stream(self, stream, address):
         self._streams.add(stream)
         if not self._is_blocked:
-            return super(BlockableRelay, self).handle_stream(stream, address)
+            return super().handle_stream(stream, address)
 
     def block(self):
         self.close()

@@ -1,4 +1,3 @@
-# coding: utf-8
 """Converting, copying and sizing the contents of decoded records, in the active implementation."""
 
 import json

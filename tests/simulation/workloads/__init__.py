@@ -1,7 +1,7 @@
 """The workloads that a seed chooses from. Each combines applications that use only kiel's public API."""
 
 import dataclasses
-from typing import Callable
+from collections.abc import Callable
 
 from tests.simulation.faults import FAULTS
 from tests.simulation.workloads import (

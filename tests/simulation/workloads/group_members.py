@@ -301,7 +301,7 @@ class Member(PollLoops):
         """With "latest", a record that is produced afterwards is skipped unless its partition has a position."""
         try:
             await self.process.call(asyncio.wait_for(self.consumer.wait_until_ready(), READY_SECONDS))
-        except (asyncio.TimeoutError, CallCancelled):
+        except TimeoutError, CallCancelled:
             return
         except kiel.KielError as error:
             self.process.log_or_raise(error)

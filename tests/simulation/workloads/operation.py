@@ -249,7 +249,7 @@ class Operation:
         """Let some records take effect. Return a coroutine function that rewinds to them, given the later ids."""
         # Earlier records must have earlier timestamps.
         await asyncio.sleep(0.01)
-        when = datetime.datetime.fromtimestamp((self.state.timers.timestamp() - 2) / 1000, datetime.timezone.utc)
+        when = datetime.datetime.fromtimestamp((self.state.timers.timestamp() - 2) / 1000, datetime.UTC)
         offset = self.state.log(INPUT, partition).end
         finished = self.write(partition, [key] * 3)
         await self.settle()

@@ -52,7 +52,7 @@ def _fail_while_handling_invalid_job():
     try:
         raise InvalidJob("caught")
     except InvalidJob:
-        raise ValueError("poison")  # noqa: B904  (the implicit chain is the subject)
+        raise ValueError("poison")
 
 
 class LoopExecutor(concurrent.futures.Executor):

@@ -6,7 +6,6 @@ import functools
 import time
 import uuid
 import zlib
-from typing import Optional
 
 import kiel
 from tests.simulation import situations
@@ -39,7 +38,7 @@ BULK_FAILED = situations.declare("produce_many() failed for only some of its rec
 class WriterHabits:
     """What a run's producers do. All processes agree, so that a key has one partition."""
 
-    partitioner: Optional[str]
+    partitioner: str | None
     has_key_maker: bool
     has_key_serializer: bool
     has_schemas: bool

@@ -52,7 +52,7 @@ class Reader(PollLoops):
         super().__init__(process, habits)
         self._store = store
         self._timestamp = start
-        self._start = start if start < 0 else datetime.datetime.fromtimestamp(start / 1000, datetime.timezone.utc)
+        self._start = start if start < 0 else datetime.datetime.fromtimestamp(start / 1000, datetime.UTC)
         self._resets = resets
         self._discovered = set()
 

@@ -130,7 +130,7 @@ class Transactor:
                 self._history.reach(BEGIN_CANCELLED)
             await self._learn_outcome(transaction, recorded)
             raise
-        except (Rollback, kiel.KielError):
+        except Rollback, kiel.KielError:
             await transaction.abort()
             raise
 

@@ -17,7 +17,7 @@ SEGMENT_MS = 3600000
 HORIZON = "has a delete horizon"
 
 
-class CompactedLog(object):
+class CompactedLog:
     """A partition that the log cleaner visits only in ``clean()``."""
 
     def __init__(self, cluster, wire, delete_retention_ms):

@@ -1,12 +1,10 @@
 """Reads a file in a thread, so that an idle pipe or a slow disk does not block the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import select
 import threading
-from typing import BinaryIO, Optional, Union
+from typing import BinaryIO
 
 from kiel import settings
 from kiel.cli.commands import output
@@ -23,7 +21,7 @@ READ_AHEAD_CHUNKS = 2
 STDIN = "standard input"
 
 
-def source(path: Optional[str]) -> BinaryIO:
+def source(path: str | None) -> BinaryIO:
     """Open `path`, or standard input for None or "-". Raise UsageError on failure."""
     try:
         if path not in (None, "-"):
@@ -50,7 +48,7 @@ class BackgroundReader:
         self._file = file
         self._reader = reader
         self._loop = asyncio.get_running_loop()
-        self._parsed: asyncio.Queue[Union[Records, Exception, None]] = asyncio.Queue()
+        self._parsed: asyncio.Queue[Records | Exception | None] = asyncio.Queue()
         self._slots = threading.Semaphore(READ_AHEAD_CHUNKS)
         self._is_stopped = False
         self.position = 0
@@ -100,7 +98,7 @@ class BackgroundReader:
                 self._enqueue(parsed)
         self._enqueue(None)
 
-    def _enqueue(self, parsed: Union[Records, Exception, None]) -> None:
+    def _enqueue(self, parsed: Records | Exception | None) -> None:
         try:
             self._loop.call_soon_threadsafe(self._parsed.put_nowait, parsed)
         except RuntimeError:

@@ -3,14 +3,13 @@
 The header and the delimiter are detected from the first rows. If either is ambiguous, an error names the option to set.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import itertools
 import json
 import re
-from typing import Iterator, List, NamedTuple, Optional, Tuple
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from kiel.cli.commands.files.line_formats import NOTHING, Pair, Records, Refused, records_of, shown, to_bytes
 from kiel.cli.commands.files.text_decoder import MAX_LINE_LENGTH
@@ -58,7 +57,7 @@ class InvalidRow:
         self.size = 0
         self.is_open = True
 
-    def extend(self, lines: List[str], index: int) -> int:
+    def extend(self, lines: list[str], index: int) -> int:
         """Take this row's lines from `index` on, and return the index after them."""
         while self.is_open and index < len(lines):
             line = lines[index]
@@ -76,7 +75,7 @@ class InvalidRow:
 
 
 # (index of the first line, index after the last line, cells, parse error or None)
-RowParts = Tuple[int, int, List[str], Optional[InvalidRow]]
+RowParts = tuple[int, int, list[str], InvalidRow | None]
 
 
 class CsvRow(NamedTuple):
@@ -84,8 +83,8 @@ class CsvRow(NamedTuple):
 
     begin: int
     end: int
-    cells: List[str]
-    error: Optional[InvalidRow]
+    cells: list[str]
+    error: InvalidRow | None
 
     @property
     def filled(self) -> int:
@@ -100,13 +99,13 @@ class _Header(NamedTuple):
     is_fitting: bool
 
 
-def _with_end(lines: List[str], begin: int, is_last: bool) -> Iterator[str]:
+def _with_end(lines: list[str], begin: int, is_last: bool) -> Iterator[str]:
     yield from itertools.islice(lines, begin, None)
     if not is_last:
         raise _NeedMoreInput
 
 
-def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = False) -> Iterator[RowParts]:
+def rows(lines: list[str], is_last: bool, delimiter: str, is_spaced: bool = False) -> Iterator[RowParts]:
     """Yield the rows in `lines`. An incomplete final row is omitted, unless it is already invalid."""
     begin = 0
     csv.field_size_limit(MAX_CELL_LENGTH)
@@ -133,17 +132,17 @@ def rows(lines: List[str], is_last: bool, delimiter: str, is_spaced: bool = Fals
 class CsvParser:
     """Parses CSV rows. `key` names the key column, and `header` is the header's line number."""
 
-    def __init__(self, delimiter: Optional[str], key: Optional[str], header: Optional[int], encoding: str) -> None:
+    def __init__(self, delimiter: str | None, key: str | None, header: int | None, encoding: str) -> None:
         self._delimiter = delimiter
         self._key = key
         self._header = header
         self._encoding = encoding
         self.kind = "CSV"
         # The buffered lines that do not form a complete row yet, and the line number of the first.
-        self._lines: List[str] = []
+        self._lines: list[str] = []
         self._first = 1
         # (line number, row) of an invalid row that continues beyond the lines read so far
-        self._unfinished: Optional[Tuple[int, RowParts]] = None
+        self._unfinished: tuple[int, RowParts] | None = None
         self._has_header = False
         self._is_spaced = False
         self._width = 0
@@ -164,7 +163,7 @@ class CsvParser:
                 return NOTHING
         return records_of(self._take_rows(is_last), self._make, self._key is not None)
 
-    def _take_rows(self, is_last: bool) -> List[Tuple[int, RowParts]]:
+    def _take_rows(self, is_last: bool) -> list[tuple[int, RowParts]]:
         """Remove the complete rows from the buffer, and return each with its line number."""
         found = []
         if self._unfinished is not None:
@@ -182,7 +181,7 @@ class CsvParser:
         self._unfinished = found.pop() if invalid is not None and invalid.is_open and not is_last else None
         return found
 
-    def _make(self, row: RowParts) -> Optional[Pair]:
+    def _make(self, row: RowParts) -> Pair | None:
         _, _, cells, error = row
         if error is not None:
             raise Refused(str(error))
@@ -230,7 +229,7 @@ class CsvParser:
         del self._lines[:number]
         self._first += number
 
-    def _find(self, sample: List[str], is_all: bool) -> Optional[_Header]:
+    def _find(self, sample: list[str], is_all: bool) -> _Header | None:
         """Return the header, or None if there are too few rows to detect it."""
         tables = {
             each: [row for row in map(CsvRow._make, rows(sample, is_all, each, True)) if row.filled or row.error]
@@ -265,7 +264,7 @@ class CsvParser:
             return pool[0]
         return self._single_column(*next(iter(tables.items())), sample, is_all)
 
-    def _single_column(self, delimiter: str, table: List[CsvRow], sample: List[str], is_all: bool) -> Optional[_Header]:
+    def _single_column(self, delimiter: str, table: list[CsvRow], sample: list[str], is_all: bool) -> _Header | None:
         """Return the header of a table that no delimiter splits, or None if there are too few rows to detect it."""
         if table and table[0].error is not None:
             raise UsageError("line %d: %s" % (self._first + table[0].begin, table[0].error))
@@ -278,7 +277,7 @@ class CsvParser:
                 raise self._ambiguous(table[1], table, sample)
         return _Header(delimiter, table[0], True, True) if table else None
 
-    def _ambiguous(self, candidate: CsvRow, table: List[CsvRow], sample: List[str]) -> UsageError:
+    def _ambiguous(self, candidate: CsvRow, table: list[CsvRow], sample: list[str]) -> UsageError:
         advice = "--header-line %d" % (self._first + table[0].begin)
         if candidate is not table[0]:
             advice += ", or --header-line %d to skip the lines above that one" % (self._first + candidate.begin)
@@ -314,12 +313,12 @@ class CsvParser:
         self._drop(header.row.end)
 
 
-def _trimmed(cells: List[str]) -> List[str]:
+def _trimmed(cells: list[str]) -> list[str]:
     """Return `cells` without trailing blank cells."""
     return cells[: max((index for index, cell in enumerate(cells, 1) if cell.strip()), default=0)]
 
 
-def _with_index_names(names: List[str]) -> List[str]:
+def _with_index_names(names: list[str]) -> list[str]:
     """Name the leading unnamed columns, where pandas writes its index, as ``DataFrame.reset_index()`` does."""
     count = next(index for index, name in enumerate(names) if name)
     if count == 1 and "index" not in names:
@@ -327,7 +326,7 @@ def _with_index_names(names: List[str]) -> List[str]:
     return ["level_%d" % level for level in range(count)] + names[count:]
 
 
-def _header(delimiter: str, table: List[CsvRow]) -> Optional[_Header]:
+def _header(delimiter: str, table: list[CsvRow]) -> _Header | None:
     """Return the first row that `delimiter` splits into several values as a header candidate, or None."""
     position = next((index for index, row in enumerate(table) if row.filled > 1), None)
     if table and len(table[0].cells) > 1 and not any(table[0].cells[:-1]):
@@ -342,7 +341,7 @@ def _header(delimiter: str, table: List[CsvRow]) -> Optional[_Header]:
     return _Header(delimiter, table[position], bool(after), 0 < len(after) <= 2 * fitting)
 
 
-def _is_value(header: _Header, table: List[CsvRow]) -> bool:
+def _is_value(header: _Header, table: list[CsvRow]) -> bool:
     """Whether the candidate is one of the few values in a single column that contain its delimiter."""
     position = table.index(header.row)
     if header.is_fitting or position == 0 or table[position - 1].end < header.row.begin:
@@ -350,7 +349,7 @@ def _is_value(header: _Header, table: List[CsvRow]) -> bool:
     return 2 * sum(len(row.cells) > 1 for row in table) < len(table) - 1
 
 
-def _is_clear(header: _Header, table: List[CsvRow]) -> bool:
+def _is_clear(header: _Header, table: list[CsvRow]) -> bool:
     """Whether the candidate is certainly the header."""
     row = header.row
     above = table[: table.index(row)]

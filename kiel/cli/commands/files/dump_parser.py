@@ -1,10 +1,8 @@
 """Parses the output of ``kiel consume --format json`` back into records, for ``kiel produce --restore``."""
 
-from __future__ import annotations
-
 import base64
 import json
-from typing import Any, Dict, List, Optional, Tuple, Union
+from typing import Any
 
 from kiel.cli.commands.files.line_formats import Attributes, Records, Refused, shown, to_bytes
 
@@ -56,7 +54,7 @@ class DumpParser:
         return Records(values, keys, lines, refused, all_attributes)
 
 
-def _document(line: Union[str, bytes]) -> Dict[str, Any]:
+def _document(line: str | bytes) -> dict[str, Any]:
     try:
         document = json.loads(line)
     except (ValueError, RecursionError) as error:
@@ -70,7 +68,7 @@ def _document(line: Union[str, bytes]) -> Dict[str, Any]:
     return document
 
 
-def _data(document: Dict[str, Any], name: str) -> Optional[bytes]:
+def _data(document: dict[str, Any], name: str) -> bytes | None:
     """Return the bytes of a field that is null, a string, or Base64 under NAME_base64."""
     encoded = name + "_base64"
     if encoded in document:
@@ -78,16 +76,16 @@ def _data(document: Dict[str, Any], name: str) -> Optional[bytes]:
             raise Refused('cannot combine "%s" with "%s"' % (name, encoded))
         try:
             return base64.b64decode(document[encoded], validate=True)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise Refused('"%s" is not valid Base64' % encoded) from None
     text = document.get(name)
     try:
         return None if text is None else str.encode(text, "utf-8")
-    except (TypeError, UnicodeEncodeError):
+    except TypeError, UnicodeEncodeError:
         raise Refused('"%s" must be a valid string or null' % name) from None
 
 
-def _integer(document: Dict[str, Any], name: str) -> Optional[int]:
+def _integer(document: dict[str, Any], name: str) -> int | None:
     """Return a partition or timestamp, or None if it is missing or -1, Kafka's value for none."""
     number = document.get(name)
     if number is not None and (type(number) is not int or not -1 <= number < 2**63):
@@ -95,14 +93,14 @@ def _integer(document: Dict[str, Any], name: str) -> Optional[int]:
     return None if number == -1 else number
 
 
-def _types(document: Dict[str, Any], name: str) -> Optional[Dict[str, str]]:
+def _types(document: dict[str, Any], name: str) -> dict[str, str] | None:
     types = document.get(name)
     if types is not None and not (isinstance(types, dict) and all(isinstance(each, str) for each in types.values())):
         raise Refused('"%s" must be an object of strings' % name)
     return types
 
 
-def _headers(document: Dict[str, Any]) -> List[Tuple[str, Optional[bytes]]]:
+def _headers(document: dict[str, Any]) -> list[tuple[str, bytes | None]]:
     headers = document.get("headers") or []
     if not isinstance(headers, list) or not all(map(_is_header, headers)):
         raise Refused('"headers" must be a list of objects with "name" and "value"')

@@ -1,10 +1,8 @@
 """Detects the format of an input file and selects its parser."""
 
-from __future__ import annotations
-
 import os
 import re
-from typing import List, NamedTuple, Optional, Union
+from typing import NamedTuple, Union
 
 from kiel.cli.commands import output
 from kiel.cli.commands.files import csv_parser, dump_parser, text_decoder
@@ -33,12 +31,12 @@ _NOT_JSON_LINES = {
 class Settings(NamedTuple):
     """The input options. None means unset, or detected from the input."""
 
-    format: Optional[str] = None
-    key: Optional[str] = None
-    delimiter: Optional[str] = None
-    header: Optional[int] = None
-    encoding: Optional[str] = None
-    null_marker: Optional[str] = None
+    format: str | None = None
+    key: str | None = None
+    delimiter: str | None = None
+    header: int | None = None
+    encoding: str | None = None
+    null_marker: str | None = None
     restore: bool = False
 
 
@@ -52,7 +50,7 @@ def check(settings: Settings) -> None:
     _check_format(settings, JSON if settings.restore else settings.format)
 
 
-def _check_format(settings: Settings, form: Optional[str]) -> None:
+def _check_format(settings: Settings, form: str | None) -> None:
     delimiter = settings.delimiter
     if delimiter == "":
         raise ConfigurationError("--delimiter must not be empty")
@@ -76,7 +74,7 @@ class _FirstLineBuffer:
     """Collects text until the first non-blank line is complete. Each chunk is scanned only once."""
 
     def __init__(self) -> None:
-        self._chunks: List[str] = []
+        self._chunks: list[str] = []
         self._size = 0
         self._last_character = ""
 
@@ -113,8 +111,8 @@ class FormatDetector:
         self._settings = settings
         self._decoder = text_decoder.TextDecoder(settings.encoding)
         self._head = _FirstLineBuffer()
-        self.hint: Optional[str] = None
-        self._format: Optional[LineParser] = None
+        self.hint: str | None = None
+        self._format: LineParser | None = None
 
     @property
     def kind(self) -> str:

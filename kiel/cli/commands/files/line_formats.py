@@ -1,9 +1,8 @@
 """Parses plain lines and JSON Lines into records."""
 
-from __future__ import annotations
-
 import json
-from typing import Any, Callable, Dict, Iterable, List, NamedTuple, Optional, Sequence, Tuple, TypeVar
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, NamedTuple, TypeVar
 
 from kiel.cli.commands.files.text_decoder import BINARY, unreadable
 from kiel.clients.record_serialization import from_json
@@ -20,11 +19,11 @@ class Attributes(NamedTuple):
     ``key_types`` and ``value_types`` name the Avro types that its JSON does not reveal.
     """
 
-    partition: Optional[int] = None
-    timestamp: Optional[int] = None
-    headers: Sequence[Tuple[str, Optional[bytes]]] = ()
-    key_types: Optional[Dict[str, str]] = None
-    value_types: Optional[Dict[str, str]] = None
+    partition: int | None = None
+    timestamp: int | None = None
+    headers: Sequence[tuple[str, bytes | None]] = ()
+    key_types: dict[str, str] | None = None
+    value_types: dict[str, str] | None = None
 
 
 class Records(NamedTuple):
@@ -34,17 +33,17 @@ class Records(NamedTuple):
     reason)] for invalid lines. Only restored records have ``attributes``.
     """
 
-    values: Sequence[Optional[bytes]]
-    keys: Optional[Sequence[Optional[bytes]]]
+    values: Sequence[bytes | None]
+    keys: Sequence[bytes | None] | None
     lines: Sequence[int]
-    refused: Sequence[Tuple[int, str]]
-    attributes: Optional[Sequence[Attributes]] = None
+    refused: Sequence[tuple[int, str]]
+    attributes: Sequence[Attributes] | None = None
 
 
 NOTHING = Records((), None, (), ())
 
 # (key, value) of a record
-Pair = Tuple[Optional[bytes], Optional[bytes]]
+Pair = tuple[bytes | None, bytes | None]
 
 
 class Refused(Exception):
@@ -64,12 +63,12 @@ def to_bytes(text: str, encoding: str) -> bytes:
         raise Refused(unreadable(error, encoding))
 
 
-def records_of(items: Iterable[Tuple[int, T]], parse: Callable[[T], Optional[Pair]], has_keys: bool) -> Records:
+def records_of[T](items: Iterable[tuple[int, T]], parse: Callable[[T], Pair | None], has_keys: bool) -> Records:
     """Build Records by applying `parse` to the item in each (line number, item). A None result is skipped."""
-    values: List[Optional[bytes]] = []
-    keys: List[Optional[bytes]] = []
-    lines: List[int] = []
-    refused: List[Tuple[int, str]] = []
+    values: list[bytes | None] = []
+    keys: list[bytes | None] = []
+    lines: list[int] = []
+    refused: list[tuple[int, str]] = []
     for number, item in items:
         try:
             pair = parse(item)
@@ -89,7 +88,7 @@ class PlainLines:
     A key or value that equals `null_marker` is null.
     """
 
-    def __init__(self, delimiter: Optional[str], encoding: str, null_marker: Optional[str]) -> None:
+    def __init__(self, delimiter: str | None, encoding: str, null_marker: str | None) -> None:
         self._null = None if null_marker is None else null_marker.encode("utf-8", "surrogateescape")
         self._delimiter = delimiter
         self._encoding = encoding
@@ -114,7 +113,7 @@ class PlainLines:
                 return Records(values, None, lines, ())
         return records_of(enumerate(text.split("\n"), first), self._parse_line, self._delimiter is not None)
 
-    def _parse_line(self, line: str) -> Optional[Pair]:
+    def _parse_line(self, line: str) -> Pair | None:
         if not line:
             return None
         if self._delimiter is None:
@@ -124,7 +123,7 @@ class PlainLines:
             raise Refused("missing the --delimiter between key and value: %s" % shown(line))
         return self._field(key), self._field(value)
 
-    def _field(self, text: str) -> Optional[bytes]:
+    def _field(self, text: str) -> bytes | None:
         data = self._to_bytes(text)
         return None if data == self._null else data
 
@@ -140,7 +139,7 @@ class PlainLines:
 class JsonLines:
     """Validates each line as JSON, without reformatting it. `key` names the key field."""
 
-    def __init__(self, key: Optional[str], encoding: str) -> None:
+    def __init__(self, key: str | None, encoding: str) -> None:
         self._key = key
         self._encoding = encoding
         self.kind = "JSON lines"
@@ -149,7 +148,7 @@ class JsonLines:
         """Parse complete lines into records. `first` is the number of the first line."""
         return records_of(enumerate(text.split("\n"), first), self._parse_line, self._key is not None)
 
-    def _parse_line(self, line: str) -> Optional[Pair]:
+    def _parse_line(self, line: str) -> Pair | None:
         line = line.strip(" \t")
         if not line:
             return None
@@ -163,7 +162,7 @@ class JsonLines:
             raise Refused("invalid JSON: %s: %s" % (error, shown(line)))
         return None if self._key is None else self._key_of(document, line), value
 
-    def _key_of(self, document: Any, line: str) -> Optional[bytes]:
+    def _key_of(self, document: Any, line: str) -> bytes | None:
         if not isinstance(document, dict) or self._key not in document:
             raise Refused("missing the --key field: %s" % shown(line))
         found = document[self._key]
@@ -196,6 +195,6 @@ def classify_line(line: str) -> str:
         json.loads(line)
     except json.JSONDecodeError as error:
         return "begun" if error.pos >= len(line) else ""
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ""
     return "object" if line[0] == "{" else "list"

@@ -1,11 +1,10 @@
 """Passes records to a producer in order, applies backpressure and counts the outcomes."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import itertools
-from typing import Any, Callable, Iterator, List, Optional, Sequence, Set, Tuple, TypeVar, Union
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, TypeVar
 
 from kiel import RecordMetadata
 from kiel.cli import error_rewriting
@@ -42,8 +41,8 @@ class RecordSender:
         self,
         producer: Producer,
         topic: str,
-        partition: Optional[int],
-        headers: Sequence[Tuple[str, str]],
+        partition: int | None,
+        headers: Sequence[tuple[str, str]],
         refuse: Callable[[int, str], None],
         fail: Callable[[], None],
     ) -> None:
@@ -54,13 +53,13 @@ class RecordSender:
         self._refuse = refuse
         self._fail = fail
         self._slots = asyncio.Semaphore(MAX_CHUNKS_IN_FLIGHT)
-        self._in_flight: Set[asyncio.Future[Any]] = set()
+        self._in_flight: set[asyncio.Future[Any]] = set()
         self._sends_individually = False
         self.taken = 0
         self.sent = 0
         self.refused = 0
         self.last_line = 0
-        self.failure: Optional[Tuple[int, BaseException]] = None
+        self.failure: tuple[int, BaseException] | None = None
 
     async def send(self, records: Records) -> None:
         """Submit records, waiting while too many chunks are in flight."""
@@ -81,7 +80,7 @@ class RecordSender:
             self._send_each(records, slice(begin, begin + CHUNK_RECORDS))
 
     async def _send_many(
-        self, values: Sequence[Optional[bytes]], keys: Optional[Sequence[Optional[bytes]]], lines: Sequence[int]
+        self, values: Sequence[bytes | None], keys: Sequence[bytes | None] | None, lines: Sequence[int]
     ) -> None:
         next_key = None if keys is None else functools.partial(_next, iter(keys))
         # To preserve order, wait until the producer has read this chunk before submitting the next.
@@ -134,9 +133,7 @@ class RecordSender:
 
     # -- delivery results
 
-    def _handle_each(
-        self, lines: Sequence[int], future: asyncio.Future[List[Union[RecordMetadata, BaseException]]]
-    ) -> None:
+    def _handle_each(self, lines: Sequence[int], future: asyncio.Future[list[RecordMetadata | BaseException]]) -> None:
         for line, result in zip(lines, future.result()):
             if isinstance(result, ProduceError) and _is_record_error(result):
                 self.refused += 1
@@ -176,7 +173,7 @@ class RecordSender:
         self._fail()
 
 
-def _next(keys: Iterator[Optional[bytes]], value: bytes) -> Optional[bytes]:
+def _next(keys: Iterator[bytes | None], value: bytes) -> bytes | None:
     """Return the next key. The producer calls this once per value, in order."""
     return next(keys)
 
@@ -187,14 +184,14 @@ class _Chunk:
     It has a length, so that Producer.close() sends all values instead of stopping the iteration.
     """
 
-    def __init__(self, values: Sequence[Optional[bytes]]) -> None:
+    def __init__(self, values: Sequence[bytes | None]) -> None:
         self._values = values
         self.read = asyncio.get_running_loop().create_future()
 
     def __len__(self) -> int:
         return len(self._values)
 
-    def __iter__(self) -> Iterator[Optional[bytes]]:
+    def __iter__(self) -> Iterator[bytes | None]:
         return itertools.chain(self._values, self._signal())
 
     def _signal(self) -> Iterator[None]:

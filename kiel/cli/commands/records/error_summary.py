@@ -1,8 +1,6 @@
 """The table of ``kiel replay --dry-run``: dead letters by error type."""
 
-from __future__ import annotations
-
-from typing import Dict, List, NamedTuple, Optional
+from typing import NamedTuple
 
 from kiel import Record
 from kiel.cli.commands import output
@@ -15,7 +13,7 @@ class ErrorCount(NamedTuple):
     ``partition`` and ``offset`` locate the first of them in the dead-letter topic.
     """
 
-    type: Optional[str]
+    type: str | None
     records: int
     first_timestamp: int
     last_timestamp: int
@@ -25,7 +23,7 @@ class ErrorCount(NamedTuple):
 
 class ErrorSummary:
     def __init__(self) -> None:
-        self._counts: Dict[Optional[str], ErrorCount] = {}
+        self._counts: dict[str | None, ErrorCount] = {}
 
     def add(self, dead: Record) -> None:
         header = dict(dead.headers).get(ERROR_TYPE)
@@ -36,7 +34,7 @@ class ErrorSummary:
         last_timestamp = max(before.last_timestamp, dead.timestamp)
         self._counts[name] = first._replace(records=before.records + 1, last_timestamp=last_timestamp)
 
-    def counts(self) -> List[ErrorCount]:
+    def counts(self) -> list[ErrorCount]:
         """Return the most frequent error type first."""
         return sorted(self._counts.values(), key=lambda each: (-each.records, each.type or ""))
 

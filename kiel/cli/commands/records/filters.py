@@ -1,17 +1,16 @@
 """The record filters: ``--match-key``, ``--match-header``, ``--filter`` and ``--where``."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import re
-from typing import Any, Callable, List, Optional, Union
+from collections.abc import Callable
+from typing import Any
 
 from kiel import Record
 from kiel.cli.commands import command_runner, output
 
 # Returns None if it cannot decode the record.
-Filter = Callable[[Record], Optional[bool]]
+Filter = Callable[[Record], bool | None]
 
 # Consecutive escapes are decoded together, because two of them can be a surrogate pair.
 _JSON_ESCAPES = re.compile(rb'(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+')
@@ -80,7 +79,7 @@ def _as_bytes(argument: str) -> bytes:
     return argument.encode("utf-8", "surrogateescape")
 
 
-def _has_key(keys: List[str]) -> Filter:
+def _has_key(keys: list[str]) -> Filter:
     wanted = {_as_bytes(key) for key in keys}
     return lambda record: record.key in wanted
 
@@ -93,7 +92,7 @@ def _has_header(name: str, value: str) -> Filter:
 def _contains(text: str) -> Filter:
     wanted = _as_bytes(text)
 
-    def matches(record: Record) -> Optional[bool]:
+    def matches(record: Record) -> bool | None:
         value = record.value or b""
         for data in value, record.key or b"":
             if wanted in data or (b"\\" in data and wanted in _JSON_ESCAPES.sub(_unescaped, data)):
@@ -122,7 +121,7 @@ def _where(text: str) -> Filter:
     # true, 7 and null match both the JSON value and the string.
     wanted = [value, _parsed(value)]
 
-    def matches(record: Record) -> Optional[bool]:
+    def matches(record: Record) -> bool | None:
         found = _parsed(record.value)
         if found is _NOTHING and record.value:
             return None
@@ -136,9 +135,9 @@ def _where(text: str) -> Filter:
     return matches
 
 
-def _parsed(text: Union[str, bytes]) -> Any:
+def _parsed(text: str | bytes) -> Any:
     """Parse JSON, or return _NOTHING if it is invalid."""
     try:
         return json.loads(text)
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return _NOTHING

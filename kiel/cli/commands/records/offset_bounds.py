@@ -1,11 +1,10 @@
 """Parses and validates positions in a topic, such as ``--from`` and ``--until``."""
 
-from __future__ import annotations
-
 import argparse
 import datetime
 import re
-from typing import Collection, Dict, Iterable, List, Mapping, NamedTuple, Sequence, Union
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from kiel import SingleConsumer, settings
 from kiel.cli.commands import output
@@ -40,8 +39,8 @@ class OffsetBound(NamedTuple):
     ``offsets`` is {partition: offset}, or one offset for all partitions. -N is the Nth record from the end.
     """
 
-    time: Union[datetime.datetime, int] = BEGINNING
-    offsets: Union[Dict[int, int], int, None] = None
+    time: datetime.datetime | int = BEGINNING
+    offsets: dict[int, int] | int | None = None
 
 
 def add_to(parser: argparse.ArgumentParser, begin: str, until: str) -> None:
@@ -85,27 +84,27 @@ def parse(option: str, text: str, forms: str = FORMS) -> OffsetBound:
         return OffsetBound(offsets={int(number): settings.offset(option, int(offset)) for number, offset in pairs})
     try:
         return OffsetBound(_time(text))
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         raise ConfigurationError("%s must be %s" % (option, forms)) from None
 
 
 def _time(text: str) -> datetime.datetime:
     epoch = _EPOCH.fullmatch(text)
     if epoch is not None:
-        origin = datetime.datetime.fromtimestamp(0, datetime.timezone.utc)
+        origin = datetime.datetime.fromtimestamp(0, datetime.UTC)
         return origin + datetime.timedelta(milliseconds=int(epoch.group(1)))
     duration = _DURATION.fullmatch(text)
     if duration is not None:
         number, unit = duration.groups()
-        return datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(**{_UNITS[unit]: float(number)})
+        return datetime.datetime.now(datetime.UTC) - datetime.timedelta(**{_UNITS[unit]: float(number)})
     # Python 3.8 cannot parse the Z suffix. A time without a zone is local time.
-    return datetime.datetime.fromisoformat(re.sub("[zZ]$", "+00:00", text)).astimezone(datetime.timezone.utc)
+    return datetime.datetime.fromisoformat(re.sub("[zZ]$", "+00:00", text)).astimezone(datetime.UTC)
 
 
 def parse_until(text: str) -> OffsetBound:
     """Parse ``--until``. A future time is rejected, because it has no offset yet."""
     bound = parse("--until", text)
-    if isinstance(bound.time, datetime.datetime) and bound.time > datetime.datetime.now(datetime.timezone.utc):
+    if isinstance(bound.time, datetime.datetime) and bound.time > datetime.datetime.now(datetime.UTC):
         raise ConfigurationError("--until %s is in the future; omit it and stop the command at that time" % text)
     return bound
 
@@ -138,7 +137,7 @@ def abridged(items: Sequence[object]) -> str:
 
 async def partitions_of(
     client: Client, topic: str, requested: Collection[int] = (), is_bounded: bool = False
-) -> List[int]:
+) -> list[int]:
     """Return the `requested` partitions, or all by default. Raise UsageError for an unknown topic or partition.
 
     A read that `is_bounded` asks a second broker, because an isolated one does not know of added partitions.

@@ -3,19 +3,17 @@
 Values are written unchanged to a file or pipe. On a terminal, control characters are escaped.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 import json
 import re
-from typing import Callable, Dict, List, Optional, Sequence
+from collections.abc import Callable, Sequence
 
 from kiel import Record
 from kiel.cli.commands import output
 from kiel.exc import ConfigurationError
 
-Render = Callable[[Optional[bytes]], bytes]
+Render = Callable[[bytes | None], bytes]
 Rows = Callable[[Sequence[Record]], bytes]
 
 VALUE = "value"
@@ -28,11 +26,11 @@ _PARTS = re.compile(r"(\{\{|\}\})|\{(\w*)\}|\\(x[0-9a-fA-F]{2}|.)|([{}])", re.DO
 _ESCAPES = {"n": b"\n", "t": b"\t", "r": b"\r", "0": b"\0", "\\": b"\\"}
 
 
-def _raw(data: Optional[bytes]) -> bytes:
+def _raw(data: bytes | None) -> bytes:
     return NULL if data is None else data
 
 
-def _escaped(data: Optional[bytes]) -> bytes:
+def _escaped(data: bytes | None) -> bytes:
     return NULL if data is None else output.plain(data.decode("utf-8", "backslashreplace")).encode("utf-8")
 
 
@@ -41,7 +39,7 @@ def renderer_for(is_terminal: bool) -> Render:
     return _escaped if is_terminal else _raw
 
 
-def lines(values: Sequence[Optional[bytes]], show: Render) -> bytes:
+def lines(values: Sequence[bytes | None], show: Render) -> bytes:
     """Render the values, one per line."""
     if not values:
         return b""
@@ -87,7 +85,7 @@ def _json(is_key_decoded: bool, is_value_decoded: bool, record: Record) -> str:
     )
 
 
-def _data(name: str, data: Optional[bytes], is_decoded: bool = False) -> str:
+def _data(name: str, data: bytes | None, is_decoded: bool = False) -> str:
     """Render a key or value as a JSON member: a string if it is valid UTF-8, otherwise Base64.
 
     A second member tells a restore that the data was decoded with a registry, and holds its Avro ``types``, if any.
@@ -106,7 +104,7 @@ def _data(name: str, data: Optional[bytes], is_decoded: bool = False) -> str:
 # -- templates
 
 
-def _fields(show: Render) -> Dict[str, Callable[[Record], bytes]]:
+def _fields(show: Render) -> dict[str, Callable[[Record], bytes]]:
     def headers(record: Record) -> bytes:
         return b",".join([show(name.encode("utf-8")) + b"=" + show(value) for name, value in record.headers])
 
@@ -127,7 +125,7 @@ def _template(form: str, show: Render) -> Rows:
     fields = _fields(show)
     renderers = []
     position = 0
-    text: List[bytes] = []
+    text: list[bytes] = []
 
     def add(literal: bytes) -> None:
         text.append(literal.replace(b"%", b"%%"))

@@ -1,9 +1,7 @@
 """The producer options that ``kiel produce`` and ``kiel copy`` share."""
 
-from __future__ import annotations
-
 import argparse
-from typing import Any, Dict, Protocol
+from typing import Any, Protocol
 
 from kiel import constants
 from kiel.clients.producer import Producer
@@ -33,7 +31,7 @@ def add_to(parser: OptionGroup) -> None:
     )
 
 
-def create_producer(args: argparse.Namespace, client_settings: Dict[str, Any], is_copy: bool) -> Producer:
+def create_producer(args: argparse.Namespace, client_settings: dict[str, Any], is_copy: bool) -> Producer:
     """Return a Producer of raw bytes. `is_copy` means that the records come from a topic or its dump."""
     producer_settings = dict(client_settings)
     producer_settings["compression"] = None if args.compression == "none" else args.compression

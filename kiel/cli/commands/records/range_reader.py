@@ -1,11 +1,10 @@
 """Resolves a range of a topic to offsets, and reads it in batches."""
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import datetime
-from typing import Any, Deque, Dict, List, NamedTuple, Optional, Sequence, TypeVar, Union
+from collections.abc import Sequence
+from typing import Any, NamedTuple, TypeVar
 
 from kiel import Record
 from kiel.cli.commands import output
@@ -31,8 +30,8 @@ OPEN_TRANSACTION_SECONDS = 3.0
 class OffsetRange(NamedTuple):
     """{partition: offset} for the ``starts`` and the exclusive ``ends`` of a range. An unbounded range has no ends."""
 
-    starts: Dict[int, int]
-    ends: Dict[int, int]
+    starts: dict[int, int]
+    ends: dict[int, int]
 
     @property
     def size(self) -> int:
@@ -50,10 +49,10 @@ class OffsetRange(NamedTuple):
 async def open_range(
     consumer: BaseConsumer,
     topic: str,
-    partitions: List[int],
+    partitions: list[int],
     start: OffsetBound,
     until: OffsetBound,
-    client_settings: Dict[str, Any],
+    client_settings: dict[str, Any],
 ) -> RangeReader:
     """Seek a SingleConsumer to the start of a range, and return its reader."""
     async with RangeResolver(topic, partitions, consumer.read_committed, client_settings) as resolver:
@@ -69,7 +68,7 @@ class RangeResolver(OffsetLookup):
     """
 
     def __init__(
-        self, topic: str, partitions: List[int], is_read_committed: bool, client_settings: Dict[str, Any]
+        self, topic: str, partitions: list[int], is_read_committed: bool, client_settings: dict[str, Any]
     ) -> None:
         super().__init__(**client_settings)
         self._topic = topic
@@ -77,7 +76,7 @@ class RangeResolver(OffsetLookup):
         self.read_committed = is_read_committed
         self._consumer_settings = client_settings
 
-    async def resolve(self, start: OffsetBound, until: Optional[OffsetBound]) -> OffsetRange:
+    async def resolve(self, start: OffsetBound, until: OffsetBound | None) -> OffsetRange:
         """Return the range, and warn where it differs from the request."""
         await self.cluster.topic(self._topic, self.api_timeout_ms, is_named=False)
         if until is not None:
@@ -96,7 +95,7 @@ class RangeResolver(OffsetLookup):
             output.warn(text % (self._topic, offset_bounds.abridged(pending)))
         return OffsetRange(starts, ends)
 
-    async def _offsets(self, option: str, bound: OffsetBound, log: OffsetRange) -> Dict[int, int]:
+    async def _offsets(self, option: str, bound: OffsetBound, log: OffsetRange) -> dict[int, int]:
         """Return {partition: offset}. An explicit offset may be outside the log."""
         if bound.offsets is None:
             return await self._at_time(bound.time, log.ends)
@@ -112,18 +111,18 @@ class RangeResolver(OffsetLookup):
             )
         return bound.offsets
 
-    async def _at_time(self, time: Union[datetime.datetime, int], ends: Dict[int, int]) -> Dict[int, int]:
+    async def _at_time(self, time: datetime.datetime | int, ends: dict[int, int]) -> dict[int, int]:
         if time == END:
             return ends
         found = await self._lookup(BEGINNING if time == BEGINNING else milliseconds(time))
         return {number: offset if 0 <= offset < ends[number] else ends[number] for number, offset in found.items()}
 
-    async def _lookup(self, time: int, uncommitted: bool = True) -> Dict[int, int]:
+    async def _lookup(self, time: int, uncommitted: bool = True) -> dict[int, int]:
         wanted = {(self._topic, number): time for number in self._partitions}
         found = await self._find_offsets(wanted, uncommitted=uncommitted)
         return {number: found[self._topic, number].offset for number in self._partitions}
 
-    async def _before_last(self, count: int, log: OffsetRange) -> Dict[int, int]:
+    async def _before_last(self, count: int, log: OffsetRange) -> dict[int, int]:
         """Return the offset at which each partition's last `count` records start.
 
         Transactions and compaction leave offsets without records, so this reads growing windows back from the end.
@@ -140,9 +139,9 @@ class RangeResolver(OffsetLookup):
             width *= 8
         return starts
 
-    async def _last_offsets(self, window: OffsetRange, count: int) -> Dict[int, Deque[int]]:
+    async def _last_offsets(self, window: OffsetRange, count: int) -> dict[int, collections.deque[int]]:
         """Return the offsets of each partition's last `count` records in a range."""
-        found: Dict[int, Deque[int]] = {number: collections.deque(maxlen=count) for number in window.starts}
+        found: dict[int, collections.deque[int]] = {number: collections.deque(maxlen=count) for number in window.starts}
         async with SingleConsumer(
             deserializer=bytes,
             partitions={self._topic: list(found)},
@@ -168,7 +167,7 @@ class RangeReader:
     :param done: the result of the consumer's ``stop_at``, or None to read indefinitely
     """
 
-    def __init__(self, consumer: BaseConsumer, topic: str, done: Optional[asyncio.Future[None]] = None) -> None:
+    def __init__(self, consumer: BaseConsumer, topic: str, done: asyncio.Future[None] | None = None) -> None:
         self._consumer = consumer
         self._topic = topic
         self._done = done
@@ -189,22 +188,22 @@ class RangeReader:
         return True
 
     @property
-    def awaited(self) -> List[int]:
+    def awaited(self) -> list[int]:
         """The partitions that other members of the consumer group have yet to commit."""
         return sorted(self._bound.awaited) if isinstance(self._bound, GroupStopAt) else []
 
     def _assigned(self) -> Sequence[int]:
         return self._consumer.allocation.get(self._topic, ())
 
-    async def values(self, max_records: Optional[int] = None) -> List[Optional[bytes]]:
+    async def values(self, max_records: int | None = None) -> list[bytes | None]:
         """Like ``records``, but return only the values, in half the time."""
         return self._seen(await self._consumer.consume(self._topic, max_records=max_records))
 
-    async def records(self, max_records: Optional[int] = None) -> List[Record]:
+    async def records(self, max_records: int | None = None) -> list[Record]:
         """Return up to `max_records` records, or an empty list if none arrive in time."""
         return self._seen(await self._consumer.consume_records(self._topic, max_records=max_records))
 
-    def _seen(self, batch: List[T]) -> List[T]:
+    def _seen(self, batch: list[T]) -> list[T]:
         self._is_empty = self._is_empty and not batch
         return batch
 
@@ -215,7 +214,7 @@ class RangeReader:
 
     def handled(self, unhandled: Sequence[Record] = ()) -> None:
         """Acknowledge the last batch, rewinding to any records that are `unhandled`."""
-        rewind_to: Dict[int, int] = {}
+        rewind_to: dict[int, int] = {}
         for record in unhandled:
             rewind_to[record.partition] = min(rewind_to.get(record.partition, record.offset), record.offset)
         for number in set(rewind_to).intersection(self._assigned() if rewind_to else ()):

@@ -1,12 +1,11 @@
 """The Schema Registry options of ``kiel consume``, ``kiel produce`` and ``kiel replay``."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import functools
 import os
-from typing import Callable, Dict, Mapping, Optional, Sequence, Tuple, TypeVar, Union
+from collections.abc import Callable, Mapping, Sequence
+from typing import TypeVar
 
 from kiel import Record, serde_interface, settings
 from kiel.cli import error_rewriting
@@ -54,7 +53,7 @@ def add_to(parser: argparse.ArgumentParser, action: str, is_producer: bool = Fal
     parser.set_defaults(schema_file=None)
 
 
-def of(args: argparse.Namespace) -> Optional[RecordTranscoder]:
+def of(args: argparse.Namespace) -> RecordTranscoder | None:
     """Return the RecordTranscoder, or None if neither a flag nor the config file selects a registry."""
     stored = {} if args.no_schema_registry else args.stored_registry
     url = stored.get("schema_registry") if args.schema_registry is None else args.schema_registry
@@ -107,7 +106,7 @@ class RecordTranscoder:
         self._timeout_ms = args.timeout_ms
         self._json_text = json_transcoder.json_text
 
-    def without_id_headers(self, headers: Sequence[Tuple[str, T]]) -> Sequence[Tuple[str, T]]:
+    def without_id_headers(self, headers: Sequence[tuple[str, T]]) -> Sequence[tuple[str, T]]:
         """Remove the headers that would override the new schema ids."""
         return serde_interface.without_id_header(
             serde_interface.without_id_header(headers, self.values, False), self.keys, True
@@ -159,8 +158,8 @@ class RecordTranscoder:
         )
 
     async def _encode(
-        self, text: Optional[bytes], is_key: bool, origin: str, types: Optional[Dict[str, str]]
-    ) -> Optional[bytes]:
+        self, text: bytes | None, is_key: bool, origin: str, types: dict[str, str] | None
+    ) -> bytes | None:
         transcoder = self.keys if is_key else self.values
         if transcoder is None or text is None:
             return text
@@ -168,7 +167,7 @@ class RecordTranscoder:
         return data if type(data) is bytes else await serde_interface.when_ready(data.encode, self._timeout_ms)
 
 
-def _auth(stored: Mapping[str, str], cluster: Optional[str]) -> Union[Tuple[str, str], Callable[[], str], None]:
+def _auth(stored: Mapping[str, str], cluster: str | None) -> tuple[str, str] | Callable[[], str] | None:
     """Return the credentials. As with passwords, the environment takes precedence unless --cluster is given."""
     from_file = stored.get("schema_registry_auth"), stored.get("schema_registry_token")
     from_environment = os.environ.get(AUTH), os.environ.get(TOKEN)

@@ -1,11 +1,10 @@
 """What the target of ``kiel copy`` or ``kiel produce --restore`` would do with a record, according to its configs."""
 
-from __future__ import annotations
-
 import argparse
 import math
 import time
-from typing import Any, Dict, Iterable, Mapping, Optional, Set, Tuple
+from collections.abc import Iterable, Mapping
+from typing import Any
 
 from kiel import Admin, Record
 from kiel.cli.commands import output
@@ -27,7 +26,7 @@ def add_to(parser: argparse.ArgumentParser) -> None:
     )
 
 
-async def read_configs(client_settings: Dict[str, Any], topic: str) -> Dict[str, str]:
+async def read_configs(client_settings: dict[str, Any], topic: str) -> dict[str, str]:
     """Return the topic's configs, or {} if the broker is too old to describe them or denies that."""
     try:
         async with Admin(**client_settings) as admin:
@@ -49,7 +48,7 @@ def retention_ms(configs: Mapping[str, str]) -> float:
     return math.inf
 
 
-def refuse_expired(topic: str, retention: float, timestamps: Iterable[Optional[int]]) -> None:
+def refuse_expired(topic: str, retention: float, timestamps: Iterable[int | None]) -> None:
     """Raise UsageError if Kafka would delete one of these records at its next retention check."""
     oldest = min((each for each in timestamps if each is not None and each >= 0), default=None)
     if oldest is not None and oldest < time.time() * 1000 - retention:
@@ -70,7 +69,7 @@ class RejectionRisk:
         self._before_ms = min(difference, float(configs.get("message.timestamp.before.max.ms", math.inf)))
         self._after_ms = min(difference, float(configs.get("message.timestamp.after.max.ms", math.inf)))
         # A compacted topic requires a key, and the old message formats have no headers.
-        self._accepted: Set[Tuple[bool, bool]] = set()
+        self._accepted: set[tuple[bool, bool]] = set()
 
     def applies_to(self, record: Record, now_ms: float) -> bool:
         size = BATCH_OVERHEAD + len(record.key or b"") + len(record.value or b"")
@@ -84,5 +83,5 @@ class RejectionRisk:
         self._accepted.add(_kind(record))
 
 
-def _kind(record: Record) -> Tuple[bool, bool]:
+def _kind(record: Record) -> tuple[bool, bool]:
     return record.key is None, bool(record.headers)
