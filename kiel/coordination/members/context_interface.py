@@ -1,18 +1,20 @@
-"""What a BrokerMember uses of its GroupContext or ShareContext. Only type checkers read this module."""
+"""What a BrokerMember uses of its GroupContext or ShareContext."""
 
 from collections.abc import Callable
 from typing import Protocol
 
-from kiel.background_tasks import BackgroundTasks
 from kiel.consuming.consumer_interface import AnyConsumer, GroupMember
-from kiel.coordination.revocation_gate import RevocationGate
-from kiel.coordination.subscription import Subscription
 from kiel.type_aliases import TP
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.coordination.revocation_gate import RevocationGate
+lazy from kiel.coordination.subscription import Subscription
+
 
 class PartitionOwner(Protocol):
-    def adopt(self, __tps: frozenset[TP]) -> object: ...
-    def give_up(self, __tps: frozenset[TP], __then: Callable[[], None]) -> object: ...
-    def lose(self, __tps: frozenset[TP]) -> object: ...
+    def adopt(self, tps: frozenset[TP], /) -> object: ...
+    def give_up(self, tps: frozenset[TP], then: Callable[[], None], /) -> object: ...
+    def lose(self, tps: frozenset[TP], /) -> object: ...
+
 
 class MemberContext(Protocol):
     @property
@@ -25,8 +27,9 @@ class MemberContext(Protocol):
     def subscription(self) -> Subscription: ...
     @property
     def ownership(self) -> PartitionOwner: ...
-    def report_error(self, __error: Exception) -> None: ...
+    def report_error(self, error: Exception, /) -> None: ...
     def member_changed(self) -> None: ...
+
 
 class ManagedClient(GroupMember, Protocol):
     """The group settings of a ManagedConsumer."""
@@ -39,6 +42,7 @@ class ManagedClient(GroupMember, Protocol):
     rebalance_check_ms: float
     rebalance_backoff_ms: float
     rebalance_max_retries: int
+
 
 class ManagedContext(MemberContext, Protocol):
     @property

@@ -1,14 +1,16 @@
-"""What the components of a producer use of it. Only type checkers read this module."""
+"""What the components of a producer use of it."""
 
 from asyncio import Future
-from typing import Protocol, Union
+from typing import Protocol
 
 from kiel.cluster.client_interface import Client
-from kiel.producing.outcomes import Tally
+lazy from kiel.producing.outcomes import Tally
+
 
 class Producer(Client, Protocol):
     buffer_bytes: int
     delivery_timeout_ms: float
+
 
 class RecordMetadata(Protocol):
     @property
@@ -16,8 +18,10 @@ class RecordMetadata(Protocol):
     @property
     def offset(self) -> int: ...
 
+
 # What receives a record's outcome
-Waiter = Union[Future[RecordMetadata], Tally]
+type Waiter = Future[RecordMetadata] | Tally
+
 
 class Committed(Protocol):
     """An offset that a transaction commits for a consumer group."""

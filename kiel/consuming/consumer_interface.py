@@ -1,4 +1,4 @@
-"""What the components of a consumer use of it. Only type checkers read this module."""
+"""What the components of a consumer use of it."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -7,13 +7,14 @@ from typing import Any, Protocol
 from tornado.concurrent import Future
 
 from kiel.cluster.client_interface import Client
-from kiel.consuming.assignment import Assignment
-from kiel.consuming.batch_tracker import DeliveredBatch
-from kiel.consuming.consume_call import CallArguments
-from kiel.consuming.delivery import Delivery
-from kiel.consuming.handover import BatchFuture
-from kiel.consuming.partition import PartitionReader
-from kiel.metrics.latency_histograms import LatencyHistograms
+lazy from kiel.consuming.assignment import Assignment
+lazy from kiel.consuming.batch_tracker import DeliveredBatch
+lazy from kiel.consuming.consume_call import CallArguments
+lazy from kiel.consuming.delivery import Delivery
+lazy from kiel.consuming.handover import BatchFuture
+lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.metrics.latency_histograms import LatencyHistograms
+
 
 class AnyConsumer(Client, Protocol):
     """What every kind of consumer has, including a ShareConsumer."""
@@ -24,11 +25,13 @@ class AnyConsumer(Client, Protocol):
     rack: str | None
     skipped: Counter[str]
 
+
 class Consumer(AnyConsumer, Protocol):
     max_wait_time: float
     min_bytes: int
     max_bytes: int
     auto_offset_reset: str
+
     @property
     def allocation(self) -> dict[str, list[int]]: ...
     def check_topic(self, topic: str) -> object: ...
@@ -36,6 +39,7 @@ class Consumer(AnyConsumer, Protocol):
     def give_back(self, topic: str | None = None, handled: int = 0) -> None: ...
     def seek(self, topic: str, partition: int, offset: int) -> None: ...
     def end_offsets(self, topic: str) -> Future[dict[int, int]]: ...
+
 
 class GroupMember(Consumer, Protocol):
     name: str
@@ -46,6 +50,7 @@ class GroupMember(Consumer, Protocol):
     offset_refresh_ms: float
     rebalance_drain_ms: float
     coordinator_id: int | None
+
     @property
     def subscribed(self) -> list[str]: ...
     @property
@@ -53,14 +58,18 @@ class GroupMember(Consumer, Protocol):
     @property
     def post_rebalance_callback(self) -> Callable[..., Any] | None: ...
 
+
 # {partition: offsets} of the records in one call of a loop's handler
-CallOffsets = dict[int, list[int]]
+type CallOffsets = dict[int, list[int]]
+
 
 class CallAcknowledgements(Protocol):
     has_committed_call: bool
+
     def allow(self, is_named: bool) -> bool: ...
     def acknowledge_finished(self) -> None: ...
     def acknowledge_running(self) -> None: ...
+
 
 class LoopBatch(Protocol):
     """The current batch of a ConsumeLoop."""
@@ -70,6 +79,7 @@ class LoopBatch(Protocol):
     is_one_call: bool
     items: list[Any]
     is_intact: bool
+
     @property
     def acknowledgements(self) -> CallAcknowledgements: ...
     @property
@@ -81,9 +91,11 @@ class LoopBatch(Protocol):
     def offsets_of_call(self) -> CallOffsets: ...
     def note_delivery(self, batch: DeliveredBatch) -> None: ...
 
+
 class LoopFailures(Protocol):
     def health(self) -> dict[str, Any] | None: ...
     def metrics(self) -> dict[int, dict[str, float]]: ...
+
 
 class ConsumeLoop(Protocol):
     """A running ``consume_until_closed``."""

@@ -1,4 +1,4 @@
-"""What ``process()`` uses of its consumer and its internal clients. Only type checkers read this module."""
+"""What ``process()`` uses of its consumer and its internal clients."""
 
 from asyncio import Future
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -10,25 +10,31 @@ from kiel.type_aliases import TP
 
 # -- consumers
 
+
 class GroupClient(Client, Protocol):
     """A member of a consumer group or a share group."""
 
     deserializer: Any
     key_deserializer: Any
+
     @property
     def group_name(self) -> str: ...
     @property
     def subscribed(self) -> list[str]: ...
 
+
 class Consumer(Client, Protocol):
     prefetch_bytes: int
+
     def acknowledge(self, topic: str) -> None: ...
     def seek(self, topic: str, partition: int, offset: int) -> None: ...
+
 
 class GroupConsumer(GroupClient, Consumer, Protocol):
     auto_commit_interval_ms: float
     max_wait_time: float
     rebalance_drain_ms: float
+
 
 class RetryTopicReader(Consumer, Protocol):
     @property
@@ -47,23 +53,29 @@ class RetryTopicReader(Consumer, Protocol):
     async def extents(self, tps: Iterable[TP]) -> dict[TP, tuple[int, int]]: ...
     def vanished(self, topic: str) -> bool: ...
 
+
 # -- the producer
+
 
 class RecordSink(Protocol):
     def produce(
         self, topic: str, message: Any, key: Any, partition: int | None, timestamp: Any, headers: Any
     ) -> Future[Any]: ...
 
+
 class Transaction(RecordSink, Protocol):
     def begin(self) -> Future[Any]: ...
     def commit(self) -> Future[None]: ...
     def abort(self) -> Future[None]: ...
 
+
 class OutputProducer(Producer, RecordSink, Protocol):
     def transaction(self) -> Transaction: ...
     def disable_compression(self) -> None: ...
 
+
 # -- the admin client
+
 
 class Config(Protocol):
     @property
@@ -72,13 +84,16 @@ class Config(Protocol):
     def source(self) -> str: ...
     def _replace(self, *, value: str) -> Config: ...
 
+
 class PartitionDescription(Protocol):
     @property
     def replicas(self) -> Sequence[int]: ...
 
+
 class TopicDescription(Protocol):
     @property
     def partitions(self) -> Mapping[int, PartitionDescription]: ...
+
 
 class Admin(Client, Protocol):
     async def list_topics(self) -> list[str]: ...

@@ -1,4 +1,4 @@
-"""What a component uses of any kind of client. Only type checkers read this module."""
+"""What a component uses of any kind of client."""
 
 from asyncio import Future
 from collections.abc import Mapping
@@ -6,8 +6,9 @@ from typing import Any, Protocol
 
 from tornado.ioloop import IOLoop
 
-from kiel.cluster.cluster import Cluster
-from kiel.protocol.schema import Request
+lazy from kiel.cluster.cluster import Cluster
+lazy from kiel.protocol.schema import Request
+
 
 class Client(Protocol):
     cluster: Cluster
@@ -19,6 +20,7 @@ class Client(Protocol):
     retry_backoff_ms: float
     metadata_max_age_ms: float
     connections_max_idle_ms: float
+
     @property
     def loop(self) -> IOLoop: ...
     def connect(self) -> Future[None]: ...

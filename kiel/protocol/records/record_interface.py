@@ -1,7 +1,8 @@
-"""What the pure-Python Record, the compiled Record and ShareRecord have in common. Only type checkers read this."""
+"""What the pure-Python Record, the compiled Record and ShareRecord have in common."""
 
 from collections.abc import Callable
 from typing import Any, Protocol, Self
+
 
 class Record(Protocol):
     """``key`` and ``value`` are bytes or None until they are deserialized."""
@@ -24,4 +25,4 @@ class Record(Protocol):
     def _replace(self) -> Callable[..., Self]: ...
     @property
     def _make(self) -> Callable[..., Self]: ...
-    def __getitem__(self, __fields: slice) -> tuple[Any, ...]: ...
+    def __getitem__(self, fields: slice, /) -> tuple[Any, ...]: ...

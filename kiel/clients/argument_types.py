@@ -1,31 +1,32 @@
-"""The types of the arguments that several clients share. Only type checkers read this module."""
+"""The types of the arguments that several clients share."""
 
 import datetime
 import re
 import ssl
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any, Generic, Literal, TypedDict, TypeVar
+from typing import Any, Literal, TypedDict
 
-from kiel.clients.record import Record
-from kiel.exc import DeserializationError
-from kiel.sasl import Mechanism
-from kiel.serde_interface import Serde
+lazy from kiel.clients.record import Record
+lazy from kiel.exc import DeserializationError
+lazy from kiel.sasl import Mechanism
+lazy from kiel.serde_interface import Serde
 
-_K = TypeVar("_K", default=bytes)
-
-Brokers = str | Sequence[str]
-Data = str | bytes | bytearray | memoryview
-Header = Data | Sequence[object] | None  # mypy infers Sequence[object] for a mix of str and bytes
-Headers = Mapping[str, Header] | Iterable[tuple[str, Header]]
-OneSerializer = Callable[[Any], Data | None] | Serde
-Serializer = OneSerializer | Mapping[str, OneSerializer | None]
+type Brokers = str | Sequence[str]
+type Data = str | bytes | bytearray | memoryview
+type Header = Data | Sequence[object] | None  # mypy infers Sequence[object] for a mix of str and bytes
+type Headers = Mapping[str, Header] | Iterable[tuple[str, Header]]
+type OneSerializer = Callable[[Any], Data | None] | Serde
+type Serializer = OneSerializer | Mapping[str, OneSerializer | None]
 # A checker cannot relate a record's topic to its type, so the values of a mapping's entries are Any.
-ByTopic = Mapping[str, Callable[[bytes], Any] | None]
-OnError = Literal["hold", "skip", "raise"] | Callable[[Record[bytes], DeserializationError], Awaitable[None] | None]
-Time = datetime.datetime | float
-Start = datetime.datetime | datetime.timedelta | int
-TPs = set[tuple[str, int]]
-Topics = Collection[str] | re.Pattern[str]
+type ByTopic = Mapping[str, Callable[[bytes], Any] | None]
+type OnError = (
+    Literal["hold", "skip", "raise"] | Callable[[Record[bytes], DeserializationError], Awaitable[None] | None]
+)
+type Time = datetime.datetime | float
+type Start = datetime.datetime | datetime.timedelta | int
+type TPs = set[tuple[str, int]]
+type Topics = Collection[str] | re.Pattern[str]
+
 
 class ClientSettings(TypedDict, total=False):
     client_id: str
@@ -45,8 +46,9 @@ class ClientSettings(TypedDict, total=False):
     connect_in_background: bool
     fast_failover: bool
 
-class DeliverySettings(ClientSettings, Generic[_K], total=False):
-    key_deserializer: Callable[[bytes], Awaitable[_K]] | Callable[[bytes], _K] | ByTopic | None
+
+class DeliverySettings[K = bytes](ClientSettings, total=False):
+    key_deserializer: Callable[[bytes], Awaitable[K]] | Callable[[bytes], K] | ByTopic | None
     prefetch_bytes: int
     on_error: OnError
     isolation_level: Literal["read_uncommitted", "read_committed"]
@@ -56,16 +58,20 @@ class DeliverySettings(ClientSettings, Generic[_K], total=False):
     fetch_interval_ms: float | None
     out_of_range_reset: Literal["earliest", "latest", "nearest", "none"] | None
 
-class ReaderSettings(DeliverySettings[_K], total=False):
+
+class ReaderSettings[K = bytes](DeliverySettings[K], total=False):
     max_wait_time: float
     min_bytes: int
     max_bytes: int
 
-class MemberSettings(ReaderSettings[_K], total=False):
+
+class MemberSettings[K = bytes](ReaderSettings[K], total=False):
     offset_refresh_ms: float
 
-class GroupedSettings(DeliverySettings[_K], total=False):
+
+class GroupedSettings[K = bytes](DeliverySettings[K], total=False):
     offset_refresh_ms: float
+
 
 class TableSettings(ClientSettings, total=False):
     max_wait_time: float
@@ -76,6 +82,7 @@ class TableSettings(ClientSettings, total=False):
     rack: str | None
     max_poll_records: int | None
     fetch_interval_ms: float | None
+
 
 class BlockingSettings(ClientSettings, total=False):
     serializer: Serializer | None
