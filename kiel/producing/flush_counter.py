@@ -58,8 +58,8 @@ class FlushCounter:
         self.reduce(last, -count)
         return last
 
-    def wait(self, last: int, deadline: float | None) -> Generator[Any, Any]:
-        """Return whether the generations up to `last` finish before `deadline`. Run it with ``futures.delegating``.
+    def wait(self, last: int, deadline: float | None) -> Generator[Any, Any, bool]:
+        """Return whether the generations up to `last` finish before `deadline`. Run it with ``yield from``.
 
         Only the call that ended a generation may wait for it.
         """

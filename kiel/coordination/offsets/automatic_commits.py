@@ -5,7 +5,7 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock, futures, loop_affinity
+from kiel import clock, loop_affinity
 from kiel.coordination.offsets import log
 from kiel.coordination.offsets.commit_sender import OVERTAKEN
 lazy from kiel.coordination.group_context import GroupContext
@@ -71,12 +71,12 @@ class AutomaticCommits:
                 yield self._group.tasks.sleep_unless_closed(self._group.tasks.backoff(attempt))
             attempt += 1
 
-    @futures.delegating
+    @gen.coroutine
     def commit(self, is_last: bool = False) -> Any:
         """Make one attempt for the offsets that are due, or with `is_last` for all."""
         sender = self._offsets.sender
         step = self._offsets.step
-        yield sender.await_ownership(is_last)
+        yield from sender.await_ownership(is_last)
         # An override of commit_offsets() needs the usual lock for the inherited method.
         is_overridden = step.is_overridden
         lock = step.lock if is_overridden else sender.lock
@@ -94,7 +94,7 @@ class AutomaticCommits:
                 self._settle(sent, tenures, results)
             elif sent:
                 numbers = self._commits.automatic_numbers(sent)
-                self._settle(sent, tenures, (yield sender.send(sent, self._offsets.metadata.default, numbers)))
+                self._settle(sent, tenures, (yield from sender.send(sent, self._offsets.metadata.default, numbers)))
         finally:
             lock.release()
 

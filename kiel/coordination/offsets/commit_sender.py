@@ -79,7 +79,7 @@ from typing import Any
 from tornado import gen, locks
 lazy from tornado.concurrent import Future
 
-from kiel import clock, futures
+from kiel import clock
 from kiel.coordination.offsets import LANE, log
 from kiel.coordination.offsets.commit_outage import CommitOutage
 from kiel.coordination.offsets.offset_requests import oversized
@@ -192,13 +192,13 @@ class CommitSender:
         replaced = [tp for tp in offsets if commits[tp].offset != offsets[tp]]
         self.log_unsent(offsets, replaced, "a later commit is in doubt, and is sent in its place")
         self._outage.attempt_began(tenures)
-        results = yield self._send_with_fallbacks(commits)
+        results = yield from self._send_with_fallbacks(commits)
         self._outage.attempt_ended(results)
         self._commits.end_attempt(results, numbers)
         self._commits.note_outcome(clock.now(), tenures, results)
         return results
 
-    @futures.delegating
+    @gen.coroutine
     def recommit(self, tps: Collection[TP], select: Callable[[dict[TP, Committed | None]], dict[TP, Committed]]) -> Any:
         """Fetch the committed offsets of `tps`, and recommit those that `select` returns. Return {tp: KielError}."""
         yield self.lock.acquire()
@@ -207,7 +207,7 @@ class CommitSender:
             results = yield self._offsets.fetcher.fetch_once(tps, skips_overrides=True)
             held = [tp for tp in results if self._commits.stands(tp, tenures)]
             fetched = {tp: results[tp] for tp in held if not isinstance(results[tp], KielError)}
-            results.update((yield self._send_with_fallbacks(select(fetched))))
+            results.update((yield from self._send_with_fallbacks(select(fetched))))
         finally:
             self.lock.release()
         return {tp: result for tp, result in results.items() if isinstance(result, KielError)}
@@ -217,7 +217,7 @@ class CommitSender:
         tenures = self._commits.tenures(commits)
         sent = commits
         while sent:
-            outcomes = yield self._send_in_parts(sent)
+            outcomes = yield from self._send_in_parts(sent)
             self.log_outcomes({tp: each.offset for tp, each in sent.items()}, outcomes)
             results.update(outcomes)
             fallbacks = {tp: self._offsets.metadata.fallback(sent[tp], results[tp]) for tp in sent}
@@ -234,7 +234,7 @@ class CommitSender:
         The next commit starts whole again, because the same error can have a temporary cause.
         """
         tenures = self._commits.tenures(commits)
-        results = yield self._send_once(commits)
+        results = yield from self._send_once(commits)
         left = oversized(results)
         size = len(left) // 2
         while left and size:
@@ -243,7 +243,7 @@ class CommitSender:
             held = {tp: commits[tp] for tp in part if self._commits.stands(tp, tenures)}
             if not held:
                 continue
-            outcomes = yield self._send_once(held)
+            outcomes = yield from self._send_once(held)
             results.update(outcomes)
             outcome = next(iter(outcomes.values()))
             if outcome is not None and not isinstance(outcome, BrokerError):
@@ -261,7 +261,7 @@ class CommitSender:
         generation = self._group.member.commit_generation
         if generation is None:
             return dict.fromkeys(commits, DeadlineError(UNCONFIRMED))
-        results = yield self._offsets.requests.commit(commits, generation)
+        results = yield from self._offsets.requests.commit(commits, generation)
         self.backoff.observe(results.values())
         return results
 

@@ -53,7 +53,7 @@ class ExplicitCommits:
         finally:
             del self._running[committing]
 
-    @futures.delegating
+    @gen.coroutine
     def _commit_with_retries(
         self,
         offsets: dict[TP, int],
@@ -84,7 +84,7 @@ class ExplicitCommits:
             yield self._sender.lock.acquire()
             try:
                 offsets = self._sender.sendable(offsets, tenures, numbers, results)
-                results = (yield self._sender.send(offsets, metadata, numbers)) if offsets else {}
+                results = (yield from self._sender.send(offsets, metadata, numbers)) if offsets else {}
                 stored = [tp for tp in offsets if results[tp] is None and self._commits.stands(tp, tenures)]
                 for tp in stored:
                     confirmed = {tp: offsets[tp]}

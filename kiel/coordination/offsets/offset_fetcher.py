@@ -5,7 +5,7 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock, futures
+from kiel import clock
 from kiel.coordination.offsets.retry_policy import backoff_or_raise
 from kiel.coordination.offsets.shared_backoff import SharedBackoff
 from kiel.exc import KielError
@@ -41,7 +41,7 @@ class OffsetFetcher:
             attempt += 1
             yield self._backoff.wait(failed[0], pause, began + seconds)
 
-    @futures.delegating
+    @gen.coroutine
     def fetch_once(
         self, tps: Collection[TP], for_metadata: bool = False, skips_overrides: bool = False, for_start: bool = False
     ) -> Any:
@@ -52,6 +52,6 @@ class OffsetFetcher:
         `skips_overrides` has only the latter effect.
         `for_start`: an offset that the ACLs hide is a retriable error, because None would reset the position.
         """
-        results = yield self._requests.fetch(tps, not for_metadata, for_metadata or skips_overrides, for_start)
+        results = yield from self._requests.fetch(tps, not for_metadata, for_metadata or skips_overrides, for_start)
         self._backoff.observe(each for each in results.values() if isinstance(each, KielError))
         return results

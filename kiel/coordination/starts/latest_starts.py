@@ -57,7 +57,7 @@ class LatestStarts:
     # -- choosing
 
     def start(self, tps: list[TP], fetched: Fetched, tenures: Tenures, begun: set[str], failed: set[TP]) -> Any:
-        """Try once to position `tps`, which have no committed offset. Runs inside a ``futures.delegating`` caller."""
+        """Try once to position `tps`, which have no committed offset. Run it with ``yield from``."""
         commits = yield self.policy.read_commits(tps, fetched, begun)
         lookups = yield futures.in_slices(self._plan(tps, commits, tenures, begun, failed))
         yield [self._look_up(lookup, some, tenures, failed) for lookup, some in lookups.items()]

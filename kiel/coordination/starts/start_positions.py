@@ -107,7 +107,7 @@ class StartPositions:
                 unused.append(tp)
         return used + unused
 
-    @futures.delegating
+    @gen.coroutine
     def _attempt(self, tps: list[TP], tenures: Tenures, begun: set[str], failed: set[TP]) -> Any:
         """Try once to position `tps`. Add those with a non-retriable error to `failed`."""
         if not tps:
@@ -124,7 +124,7 @@ class StartPositions:
             found = yield self._earliest.look_up(self.unpositioned(uncommitted, tenures))
             yield futures.in_slices(self.apply(sort(found), found, tenures, failed))
         else:
-            yield self.latest.start(uncommitted, fetched, tenures, begun, failed)
+            yield from self.latest.start(uncommitted, fetched, tenures, begun, failed)
 
     def _resume(self, tps: list[TP], fetched: Fetched, tenures: Tenures, failed: set[TP]) -> Iterator[None]:
         """Start the partitions that have a committed offset, in short steps."""
