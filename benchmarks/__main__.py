@@ -81,7 +81,7 @@ def measure(options, runner, deadline):
         print(python_build.WARNING, file=sys.stderr)
     replicated = [name for name in options.only if name in SCENARIOS and SCENARIOS[name].job.get("replicated")]
     if replicated:
-        with runner.cluster([SCENARIOS[name] for name in replicated]):
+        with runner.cluster():
             _run_rounds(replicated, options, runner, machine, deadline)
     _run_rounds([name for name in options.only if name not in replicated], options, runner, machine, deadline)
     if options.publish:
@@ -112,7 +112,7 @@ def _run_rounds(names, options, runner, machine, deadline):
                 runner.run_suite(name)
             print("round %d of %s: %.1f s" % (number + 1, name, time.monotonic() - began), file=sys.stderr)
             if options.save:
-                report.save(options.save, machine, runner.results, runner.suites, runner.machines)
+                report.save(options.save, machine, runner.results, runner.suites)
 
 
 if __name__ == "__main__":

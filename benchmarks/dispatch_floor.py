@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 from typing import Any, cast
 
-import orjson
+import msgspec
 
 from kiel.clients.client import Client
 from kiel.protocol import records
@@ -87,6 +87,6 @@ def _decode(response: Any, next_offsets: dict[int, int]) -> list[Any]:
                 raise RuntimeError("the broker refused a fetch: %r" % response)
             for batch in records.batches(partition.records):
                 for columns in filter(None, batch.columns()):
-                    values += map(orjson.loads, columns.values)
+                    values += map(msgspec.json.decode, columns.values)
                     next_offsets[partition.partition_index] = columns.offsets[-1] + 1
     return values

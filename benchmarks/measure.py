@@ -11,6 +11,7 @@ import importlib  # noqa: E402
 import inspect  # noqa: E402
 import json  # noqa: E402
 import os  # noqa: E402
+import pkgutil  # noqa: E402
 import sys  # noqa: E402
 import types  # noqa: E402
 
@@ -23,7 +24,7 @@ STATUS = "/proc/self/status"
 def main(job):
     """The result of a job."""
     if job.loads:
-        job.loads = importlib.import_module(job.loads).loads
+        job.loads = pkgutil.resolve_name(job.loads)
     began = time.perf_counter()
     client = importlib.import_module("%s.%s" % (job.package, job.module))
     result = {"import_ms": 1000 * (time.perf_counter() - began)}

@@ -12,6 +12,7 @@ Saved = dict[str, Any]
 Machine = dict[str, Any]
 
 CPU_INFO = "/proc/cpuinfo"
+REQUIRED_PYTHON = (3, 15)
 
 
 def cpu_model() -> str:
@@ -33,11 +34,20 @@ def about(machine: Machine) -> str:
     return "kiel %s, %s" % (machine["kiel"], environment(machine))
 
 
+def _python(version: str) -> str:
+    """The manual names only the versions that kiel supports."""
+    if tuple(map(int, version.split(".")[:2])) < REQUIRED_PYTHON:
+        return "an earlier Python than kiel requires, named in ``benchmarks/results.json``"
+    return "Python " + version
+
+
 def environment(machine: Machine) -> str:
     others = ", ".join("%s %s" % item for item in machine["others"].items())
-    text = "%(records)s record codec; {}; Python %(python)s ({}); Kafka %(kafka)s; %(cores)d cores ({})"
+    text = "%(records)s record codec; {}; {} ({}); Kafka %(kafka)s; %(cores)d cores ({})"
     build = machine.get("build", "build not recorded")
-    return (text % machine).format(others, build, machine.get("cpu", "CPU model not recorded"))
+    return (text % machine).format(
+        others, _python(machine["python"]), build, machine.get("cpu", "CPU model not recorded")
+    )
 
 
 def machine_of(saved: Saved, name: str) -> Machine:

@@ -21,7 +21,7 @@ from tests.support import maven
 
 DOCS = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "docs")
 README = os.path.join(os.path.dirname(DOCS), "README.md")
-OTHERS = ("confluent-kafka", "aiokafka", "kafka-python", "tornado", "orjson", "fastavro", "pydantic")
+OTHERS = ("confluent-kafka", "aiokafka", "kafka-python", "tornado", "msgspec", "fastavro", "pydantic")
 
 # (figure, heading)
 COLUMNS = (
@@ -136,8 +136,7 @@ def publish(path, folder=DOCS, readme=README):
 def load(path):
     """Return the saved results of the scenarios, clients and suites that still exist.
 
-    "machine" describes the latest run, and "earlier" is {name: machine} for the results that it did not replace,
-    or that it measured on another Python.
+    "machine" describes the latest run, and "earlier" is {name: machine} for the results that it did not replace.
     """
     with open(path) as source:
         saved = json.load(source)
@@ -150,11 +149,8 @@ def load(path):
     return dict(saved, results=results, suites=kept, earlier=saved.get("earlier", {}))
 
 
-def save(path, machine, results, suite_results, own_machines=None):
-    """Merge results into a file. A failed measurement replaces the earlier one too, so no stale figure remains.
-
-    `own_machines` is {scenario: machine} for those that ran on another Python.
-    """
+def save(path, machine, results, suite_results):
+    """Merge results into a file. A failed measurement replaces the earlier one too, so no stale figure remains."""
     saved = load(path) if os.path.exists(path) else {"results": {}, "suites": {}}
     machines = {name: provenance.machine_of(saved, name) for name in [*saved["results"], *saved["suites"]]}
     # A scenario is replaced as a whole, because its ratios pair the runs of one round.
@@ -162,7 +158,6 @@ def save(path, machine, results, suite_results, own_machines=None):
     saved["suites"].update((name, suite) for name, suite in suite_results.items() if name in suites.PUBLISHED)
     replaced = {*results, *suite_results}
     earlier = {name: each for name, each in machines.items() if each != machine and name not in replaced}
-    earlier.update((name, each) for name, each in (own_machines or {}).items() if name in results)
     with open(path + ".new", "w") as target:
         json.dump(dict(saved, machine=machine, earlier=earlier), target, indent=1)
         target.write("\n")

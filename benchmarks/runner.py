@@ -8,7 +8,7 @@ import sys
 import traceback
 from concurrent import futures
 
-from benchmarks import benchmark_broker, data, live_producer, python313
+from benchmarks import benchmark_broker, data, live_producer
 from benchmarks.scenarios import CLIENTS, CLUSTER_2000, JOB, KIEL, NEEDS_WARM_BROKER, PURE, THREE
 from tests.support import admin
 
@@ -31,7 +31,6 @@ class Runner:
     ``results`` is {scenario: {client: [result of each round]}}, and ``suites`` is {name: result or None}. ``failures``
     lists the (scenario, client) without a result; they are not repeated. ``is_broken`` means that kiel raised an error
     in a scenario. A slow machine causes the other failures too: timeouts, and suites that cannot sustain their load.
-    ``machines`` is {scenario: machine} for those that ran on another Python.
     """
 
     def __init__(self, broker, seconds, most=None, smoke=False, zookeeper=None):
@@ -41,18 +40,12 @@ class Runner:
         self._brokers = "127.0.0.1:%d" % self._port
         self._zookeeper = zookeeper
         self._there = set(admin.topics_of(self._port))
-        self.machines = {}
-        self._cluster = self._python313 = None
+        self._cluster = None
 
     @contextlib.contextmanager
-    def cluster(self, scenarios):
-        """Provide what these replicated scenarios require: three warm brokers, and possibly Python 3.13."""
-        with contextlib.ExitStack() as stack:
-            on_python313 = [each.name for each in scenarios if each.job.get("python313")]
-            if on_python313:
-                self._python313 = stack.enter_context(python313.prepared())
-                self.machines = dict.fromkeys(on_python313, self._python313.machine)
-            self._cluster = stack.enter_context(benchmark_broker.start_cluster(CLUSTER_2000.data.partitions))
+    def cluster(self):
+        """Provide the three warm brokers that the replicated scenarios require."""
+        with benchmark_broker.start_cluster(CLUSTER_2000.data.partitions) as self._cluster:
             if not self._smoke:
                 job = dict(self._job(CLUSTER_2000), seconds=CLUSTER_WARM_UP_SECONDS)
                 with _live_traffic(job):
@@ -143,9 +136,6 @@ class Runner:
         client = CLIENTS[name]
         arguments = ["benchmarks.measure", json.dumps(dict(job, **client.job))]
         try:
-            if job["python313"]:
-                python = self._python313
-                return _run_module(arguments, client.environment, LIMIT_SECONDS, python.executable, python.directory)
             return _run_module(arguments, client.environment, LIMIT_SECONDS)
         except (subprocess.SubprocessError, ValueError) as error:
             print(error, file=sys.stderr)
@@ -162,10 +152,10 @@ def _live_traffic(job):
     return live_producer.running(job["brokers"], job["topics"][0], job["live_rate"])
 
 
-def _run_module(arguments, variables, seconds, python=sys.executable, directory=ROOT):
-    """Return the JSON on the last line of a module's output. The module imports the kiel in `directory`."""
-    command, environment = [python, "-m"] + arguments, dict(os.environ, PYTHONPATH=ROOT, **variables)
+def _run_module(arguments, variables, seconds):
+    """Return the JSON on the last line of a module's output."""
+    command, environment = [sys.executable, "-m"] + arguments, dict(os.environ, PYTHONPATH=ROOT, **variables)
     # What was imported once is compiled, as it is for users.
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    out = subprocess.check_output(command, cwd=directory, env=environment, timeout=seconds)
+    out = subprocess.check_output(command, cwd=ROOT, env=environment, timeout=seconds)
     return json.loads(out.strip().rpartition(b"\n")[2])

@@ -7,7 +7,7 @@ The job that a process gets (benchmarks/measure.py) is made of JOB, the client's
 - ``package``, ``module`` and ``work``: the function that does it, or None to only import the module
 - ``brokers``, ``topics``, ``partitions`` (of each topic), ``total`` (the records that there are), ``seconds``
 - ``group``: the consumer's group, or None
-- ``loads``: the module whose function of that name each value goes through, or None for the bytes as they are
+- ``loads``: the MODULE:FUNCTION that each value goes through, or None for the bytes as they are
 - ``tuned``: whether confluent-kafka is tuned; ``tasks``: how many tasks await records concurrently
 - ``value``: what is produced; ``beside_web``: whether a web server runs on the same loop
 - ``handler_ms``: how long a handler waits, and ``at_once``: the most of them side by side
@@ -15,12 +15,12 @@ The job that a process gets (benchmarks/measure.py) is made of JOB, the client's
 - ``grouped``: whether kiel uses a GroupedConsumer; ``zookeeper``: the address of its ZooKeeper server
 - ``transactional_id``: that of whoever writes in transactions, and ``transaction_size``: the records of each
 - ``link``: "plain", "tls" or "delayed"; ``ca_file``: the certificate to trust, or None without TLS
-- ``json``: whether values take the client's usual JSON path; ``sampled``: whether a tracer records spans
+- ``json``: whether kiel uses its default JSON codecs; ``sampled``: whether a tracer records spans
 - ``idempotent``: whether the peers enable idempotence, as kiel always does; ``isolation_level``: the consumer's
 - ``live_rate``: the records per second that another process produces; ``settings``: for aiokafka's live consumer
 - ``yields``: whether aiokafka's consume loop yields to the event loop after each batch
 - ``until_closed``: whether kiel's consume loop is ``consume_until_closed()``
-- ``replicated``: whether it runs on three brokers; ``python313``: whether the clients run on Python 3.13
+- ``replicated``: whether it runs on three brokers
 """
 import collections
 
@@ -61,7 +61,7 @@ JOB = {
     "value": "x" * 100, "handler_ms": 0, "at_once": 1000, "warm_up": 0.15, "grouped": False,
     "transactional_id": "benchmark", "transaction_size": None, "link": "plain", "json": False, "sampled": False,
     "idempotent": False, "isolation_level": "read_uncommitted", "package": "benchmarks.clients", "yields": False,
-    "live_rate": None, "settings": {}, "until_closed": False, "replicated": False, "python313": False,
+    "live_rate": None, "settings": {}, "until_closed": False, "replicated": False,
 }  # fmt: skip
 
 
@@ -134,11 +134,6 @@ def _replicated(rate, **changes):
     return Scenario("cluster-%d" % rate, "Three brokers, {:,} records/s".format(rate), LIVE_ORDERS, clients, job)
 
 
-def _on_python313(scenario):
-    title = scenario.title + ", consume_until_closed() on Python 3.13"
-    return _until_closed(scenario.name + "-python313", title, scenario, python313=True)
-
-
 def _service():
     """Records with a key, two headers and a JSON value, as an application produces and consumes them."""
     producing = {"package": "benchmarks.clients.service"}
@@ -171,7 +166,7 @@ def _consuming():
     yield _bulk("batch-1", "Consume batches of one", Data(1, 1500000, batch=1), THREE + (PURE,))
     markers = Data(1, 500000, batch=1, markers=True)
     yield _bulk("batch-1-markers", "Consume transactions of one", markers, isolation_level="read_committed")
-    yield _bulk("usual-json-consume", "Consume JSON", SIX_PARTITIONS, THREE, loads="json", json=True)
+    yield _bulk("usual-json-consume", "Consume JSON", SIX_PARTITIONS, THREE, loads="msgspec.json:decode", json=True)
     for codec in ("gzip", "snappy", "lz4", "zstd"):
         yield _bulk("codec-" + codec, "Consume " + codec, Data(6, 3000000, codec=codec))
     yield _bulk("tls-consume", "Consume over TLS", SIX_PARTITIONS, link="tls")
@@ -227,11 +222,10 @@ LIVE = [
 CLUSTER_10 = _replicated(10, seconds=5)
 CLUSTER_200, CLUSTER_500, CLUSTER_2000 = _replicated(200), _replicated(500), _replicated(2000)
 CLUSTER = [CLUSTER_10, CLUSTER_200, CLUSTER_500, CLUSTER_2000]
-CLUSTER_PYTHON313 = [_on_python313(CLUSTER_200), _on_python313(CLUSTER_2000)]
 # The README's scenarios come first, because a time limit skips the end of the last round.
 SCENARIOS = collections.OrderedDict(
     (scenario.name, scenario)
-    for scenario in CLUSTER + CLUSTER_PYTHON313 + CONSUME_LOOPS + [WEB] + LIVE + SERVICE + BULK + list(_others())
+    for scenario in CLUSTER + CONSUME_LOOPS + [WEB] + LIVE + SERVICE + BULK + list(_others())
 )
 # These are the first to use some of the broker's code. A discarded run lets its JIT compiler catch up.
 NEEDS_WARM_BROKER = (

@@ -28,7 +28,7 @@ TABLES: dict[str, list[Selection]] = {
         for each in scenarios.CONSUME_LOOPS
     ],
     "live": _live_rows(scenarios.LIVE),
-    "cluster": _live_rows(scenarios.CLUSTER + scenarios.CLUSTER_PYTHON313),
+    "cluster": _live_rows(scenarios.CLUSTER),
     "service-cpu": [(each.name, "cpu_us", None) for each in scenarios.SERVICE],
     "bulk": [(each.name, "rate", None) for each in scenarios.BULK],
     "latency": [

@@ -1,6 +1,6 @@
 .. begin machine
 
-Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; Python 3.11.17 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
+Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end machine
 
@@ -46,29 +46,22 @@ Measured on 2027-01-05 with kiel 0.20.0.
 
 .. begin cluster
 
-=========================================================================================  =====  ========  ====================  ====================  ====================
-\                                                                                           kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)                 ratio
-=========================================================================================  =====  ========  ====================  ====================  ====================
-Three brokers, 10 records/s (CPU µs/record)                                                1,600     1,200                 6,700                   330         4.8 (3.9–8.5)
-Three brokers, 10 records/s (p50 ms)                                                         2.9       2.9                    18                   2.3       1.2 (1.041–1.4)
-Three brokers, 200 records/s (CPU µs/record)                                                 960       820                   400                   210         4.5 (4.0–5.3)
-Three brokers, 200 records/s (p50 ms)                                                        2.3       2.2                    17                   2.0   1.1 (0.95–1.4), tie
-Three brokers, 500 records/s (CPU µs/record)                                                 260       620                   230                   180         1.4 (1.1–1.8)
-Three brokers, 500 records/s (p50 ms)                                                         16       2.3                    18                   2.2          7.1 (5.6–11)
-Three brokers, 500 records/s (p99 ms)                                                         36        15                    38                    11         3.5 (2.5–4.2)
-Three brokers, 2,000 records/s (CPU µs/record)                                                77       180                    55                    62  1.3 (0.999–2.2), tie
-Three brokers, 2,000 records/s (p50 ms)                                                       20       9.1                    22                   5.8          3.5 (2.3–13)
-Three brokers, 2,000 records/s (p99 ms)                                                       45        28                    42                    23         1.9 (1.6–5.1)
-Three brokers, 200 records/s, consume_until_closed() on Python 3.13 (CPU µs/record) [1]    1,100       930                                                   1.2 (1.014–1.5)
-Three brokers, 200 records/s, consume_until_closed() on Python 3.13 (p50 ms) [1]             2.4       2.5                                              0.97 (0.81–1.2), tie
-Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (CPU µs/record) [1]     76       180                                                  0.41 (0.33–0.51)
-Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (p50 ms) [1]            20        11                                                     1.9 (1.6–3.3)
-Three brokers, 2,000 records/s, consume_until_closed() on Python 3.13 (p99 ms) [1]            40        27                                               1.5 (0.68–2.6), tie
-=========================================================================================  =====  ========  ====================  ====================  ====================
+==============================================  =====  ========  ====================  ====================  ====================
+\                                                kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)                 ratio
+==============================================  =====  ========  ====================  ====================  ====================
+Three brokers, 10 records/s (CPU µs/record)     1,600     1,200                 6,700                   330         4.8 (3.9–8.5)
+Three brokers, 10 records/s (p50 ms)              2.9       2.9                    18                   2.3       1.2 (1.041–1.4)
+Three brokers, 200 records/s (CPU µs/record)      960       820                   400                   210         4.5 (4.0–5.3)
+Three brokers, 200 records/s (p50 ms)             2.3       2.2                    17                   2.0   1.1 (0.95–1.4), tie
+Three brokers, 500 records/s (CPU µs/record)      260       620                   230                   180         1.4 (1.1–1.8)
+Three brokers, 500 records/s (p50 ms)              16       2.3                    18                   2.2          7.1 (5.6–11)
+Three brokers, 500 records/s (p99 ms)              36        15                    38                    11         3.5 (2.5–4.2)
+Three brokers, 2,000 records/s (CPU µs/record)     77       180                    55                    62  1.3 (0.999–2.2), tie
+Three brokers, 2,000 records/s (p50 ms)            20       9.1                    22                   5.8          3.5 (2.3–13)
+Three brokers, 2,000 records/s (p99 ms)            45        28                    42                    23         1.9 (1.6–5.1)
+==============================================  =====  ========  ====================  ====================  ====================
 
 Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2.
-
-[1] Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; aiokafka 0.15.0, tornado 6.6.2, orjson 3.13.0; Python 3.13.16 (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 26, model 2).
 
 .. end cluster
 
@@ -262,36 +255,18 @@ Measured on 2027-01-05 with kiel 0.20.0.
 
 .. end outage_recovery
 
-.. begin python27
-
-=============================================  =====  ============  ==========  ======================
-\                                               kiel  kafka-python  kiel 0.9.3                   ratio
-=============================================  =====  ============  ==========  ======================
-Kafka 0.9, snappy, batches of 1 (µs)              62                        68  0.91 (0.76–1.017), tie
-Kafka 0.9, snappy, batches of 100 (µs)            30                        32    0.95 (0.64–1.2), tie
-Kafka 0.9, snappy, live at 100 records/s (µs)  3,100                     1,900           1.6 (1.5–2.1)
-Kafka 4.4.0, batches of 1 (µs)                    49            57                0.87 (0.74–1.1), tie
-Kafka 4.4.0, batches of 100 (µs)                  36            42                    0.87 (0.76–0.95)
-Kafka 4.4.0, live at 100 records/s (µs)        1,600           900                     1.8 (1.018–1.8)
-=============================================  =====  ============  ==========  ======================
-
-Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2. The clients ran on Python 2.7.18 (no PGO), with tornado 5.1.1, kazoo 2.9.0, python-snappy 0.6.0, crc32c 2.2.post0, kafka-python 2.0.6.
-
-.. end python27
-
 .. begin shop
 
-=========================================  ===============  ========  ======================
-\                                                     kiel  aiokafka                   ratio
-=========================================  ===============  ========  ======================
-CPU time per order, 30 orders/s (ms)                   6.8       5.4           1.3 (1.2–1.3)
-Order to invoice (p50), 30 orders/s (ms)               9.3       7.6           1.2 (1.2–1.3)
-CPU time per order, 100 orders/s (ms)                  6.5       5.4           1.2 (1.2–1.2)
-Order to invoice (p50), 100 orders/s (ms)               14        10           1.4 (1.3–1.5)
-Highest arrival rate (orders/s)                        720     1,100  0.63 (0.63–1.000), tie
-Catch-up, 100 orders/s (s)                            0.48      0.36     1.3 (0.69–1.7), tie
-Catch-up on Python 2.7, 50 orders/s (s)    0.50 (0.44–1.1)
-=========================================  ===============  ========  ======================
+=========================================  ====  ========  ======================
+\                                          kiel  aiokafka                   ratio
+=========================================  ====  ========  ======================
+CPU time per order, 30 orders/s (ms)        6.8       5.4           1.3 (1.2–1.3)
+Order to invoice (p50), 30 orders/s (ms)    9.3       7.6           1.2 (1.2–1.3)
+CPU time per order, 100 orders/s (ms)       6.5       5.4           1.2 (1.2–1.2)
+Order to invoice (p50), 100 orders/s (ms)    14        10           1.4 (1.3–1.5)
+Highest arrival rate (orders/s)             720     1,100  0.63 (0.63–1.000), tie
+Catch-up, 100 orders/s (s)                 0.48      0.36     1.3 (0.69–1.7), tie
+=========================================  ====  ========  ======================
 
 Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2.
 

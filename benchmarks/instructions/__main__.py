@@ -5,7 +5,7 @@
     python -m benchmarks.instructions main --only awaited    some rows
 
 Both versions run with this Python and its libraries, against the second version's embedded cluster. The counts include
-the application, asyncio, orjson and lz4, but neither the broker nor the kernel.
+the application, asyncio, msgspec and lz4, but neither the broker nor the kernel.
 """
 
 import argparse
@@ -38,7 +38,7 @@ ROWS = {
 def check_requirements() -> None:
     if not shutil.which("valgrind"):
         raise BenchmarkError("valgrind is not on PATH. Install it, for example with: apt-get install valgrind")
-    for module in ("Cython", "setuptools", "orjson"):
+    for module in ("Cython", "setuptools"):
         if not importlib.util.find_spec(module):
             raise BenchmarkError(f"{module} is not installed. Run: pip install -r benchmarks/requirements.txt")
     if os.environ.get("KIEL_PURE", "0") not in ("", "0"):

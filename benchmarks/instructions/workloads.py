@@ -8,7 +8,7 @@ import functools
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any
 
-import orjson
+import msgspec
 from tornado import gen
 
 import kiel
@@ -30,7 +30,7 @@ LIVE_INTERVAL_SECONDS = 0.002
 
 
 def new_producer(address: str) -> Any:
-    return kiel.Producer(address, serializer=orjson.dumps, compression="lz4")
+    return kiel.Producer(address, serializer=msgspec.json.encode, compression="lz4")
 
 
 async def send_bursts(producer: Any, records: Orders) -> None:
@@ -96,7 +96,7 @@ async def read_with_loop(consumer: Any, handler: Handler) -> None:
 async def consume(read: Callable[..., Any], broker: BrokerProcess, count: int, mark: Mark) -> None:
     """The broker appends the counted records after the first mark, so none of them is prefetched before it."""
     handler = Handler()
-    options: Any = {"deserializer": orjson.loads, "auto_offset_reset": "earliest"}
+    options: Any = {"deserializer": msgspec.json.decode, "auto_offset_reset": "earliest"}
     async with kiel.ManagedConsumer(broker.address, "billing", [TOPIC], **options) as consumer:
         reading = asyncio.ensure_future(read(consumer, handler))
         for phase in int(count * WARM_UP_SHARE), count:

@@ -1,4 +1,4 @@
-"""The routes through which the benchmark controls a service. Python 2.7 runs this too."""
+"""The routes through which the benchmark controls a service."""
 
 import resource
 from collections.abc import Callable

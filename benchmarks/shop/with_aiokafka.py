@@ -10,7 +10,7 @@ from typing import Any
 
 import aiokafka
 import control
-import orjson
+import msgspec
 from archive import Archive
 from billing import Billing
 from handlers import CreateOrder, RecentInvoices, WaitForInvoice
@@ -18,7 +18,7 @@ from rejects import is_valid
 from tornado import web
 
 # These match kiel's JSON codecs and its commit interval.
-READING = {"value_deserializer": orjson.loads, "auto_offset_reset": "earliest", "auto_commit_interval_ms": 1000}
+READING = {"value_deserializer": msgspec.json.decode, "auto_offset_reset": "earliest", "auto_commit_interval_ms": 1000}
 WRITING = {"value_serializer": lambda value: json.dumps(value).encode(), "key_serializer": str.encode}
 
 

@@ -22,7 +22,6 @@ PUBLISHED = [
     "browser_streams",
     "broker_faults",
     "outage_recovery",
-    "python27",
     "shop",
 ]
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from benchmarks.figures import RUNS
 from benchmarks.shop.browsers import Browsers
-from benchmarks.suites import Run, published_row, python27
+from benchmarks.suites import Run, published_row
 from tests.support import admin, cache, kafka, process
 from tests.support.waiting import block_until
 from tests.support.zookeeper import ZooKeeperServer
@@ -28,7 +28,6 @@ LIVE_RATES = 30, 100
 LIVE_SECONDS = 4
 PAUSE_SECONDS = 10
 PAUSE_RATE = 100
-PYTHON27_PAUSE_RATE = 50
 CATCH_UP_GOAL_SECONDS = 5
 CATCH_UP_LIMIT_SECONDS = 30
 # A service keeps up if an order waits no longer than this, or no more orders wait than arrive in this time.
@@ -152,22 +151,6 @@ async def compare(port: int, zookeeper: str, count: int, scale: float) -> list[d
     return [*rows, dict(highest, at_least=highest["baseline"]), dict(recovery, at_most=CATCH_UP_GOAL_SECONDS)]
 
 
-async def on_python27(port: int, zookeeper: str, count: int, scale: float) -> dict[str, Any]:
-    """aiokafka requires Python 3, so this row has no baseline."""
-    command = ["env", "PYTHONPATH=" + python27.import_path(cache.ROOT), python27.PYTHON, "with_kiel.py"]
-    with service(command, port, zookeeper) as shop:
-        await live(shop, PYTHON27_PAUSE_RATE, LIVE_SECONDS * scale)
-        runs = [await catch_up(shop, PYTHON27_PAUSE_RATE * scale, PAUSE_SECONDS * scale) for _ in range(count)]
-    return {
-        "label": "Catch-up on Python 2.7, %d orders/s" % PYTHON27_PAUSE_RATE,
-        "unit": "s",
-        "is_published": True,
-        "value": [run["catch_up"] for run in runs],
-        "seconds": [run["seconds"] for run in runs],
-        "at_most": CATCH_UP_GOAL_SECONDS,
-    }
-
-
 def measure(port: int, smoke: bool) -> list[dict[str, Any]]:
     # Each waiting browser has a socket, here and in the service.
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -175,6 +158,4 @@ def measure(port: int, smoke: bool) -> list[dict[str, Any]]:
     # A smoke test scales the durations down, and the rates that a service must sustain.
     count, scale = (1, 0.1) if smoke else (RUNS, 1.0)
     with ZooKeeperServer() as zookeeper:
-        # This comes first, so that a missing interpreter fails early.
-        python27_row = asyncio.run(on_python27(port, zookeeper.address, count, scale))
-        return [*asyncio.run(compare(port, zookeeper.address, count, scale)), python27_row]
+        return asyncio.run(compare(port, zookeeper.address, count, scale))

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 import confluent_kafka
+import msgspec
 
 import kiel
 from benchmarks.ticker import Ticker
@@ -21,12 +22,13 @@ TITLE = "Loading a Table"
 DESCRIPTION = (
     "A million string keys with small JSON values, in three partitions. Each load runs in a new process, with default "
     "settings, and includes connecting. confluent-kafka consumes 2,000 records per call and parses them with "
-    "json.loads or orjson.loads. Medians of three alternating runs. Event-loop lag is measured in a "
+    "json.loads or msgspec.json.decode. Medians of three alternating runs. Event-loop lag is measured in a "
     "separate load without garbage collection. Memory is the peak resident size beyond that of the same dict alone."
 )
 PARTITIONS = 3
 # The allowance for the timestamp, partition and offset that a Table keeps for each key
 BYTES_PER_KEY = 100
+PARSERS: dict[str, Callable[[bytes], Any]] = {"json": json.loads, "msgspec": msgspec.json.decode}
 
 Result = dict[str, float]
 
@@ -48,7 +50,7 @@ def with_table(brokers: str, topic: str, count: int, library: str) -> Result:
 
     async def load() -> Result:
         began = time.perf_counter()
-        async with kiel.Table(brokers, topic, None if library == "json" else parser(library)) as table:
+        async with kiel.Table(brokers, topic, None if library == "json" else PARSERS[library]) as table:
             seconds = time.perf_counter() - began
             assert len(table) == count
         return {"seconds": seconds, "bytes": peak_bytes()}
@@ -79,14 +81,9 @@ def p99(values: list[float]) -> float:
     return sorted(values)[len(values) * 99 // 100]
 
 
-def parser(name: str) -> Callable[[bytes], Any]:
-    loads: Callable[[bytes], Any] = __import__(name).loads
-    return loads
-
-
 def with_confluent(brokers: str, topic: str, count: int, library: str) -> Result:
     table: dict[str, Any] = {}
-    loads = parser(library)
+    loads = PARSERS[library]
     began = time.perf_counter()
     consumer = confluent_kafka.Consumer({"bootstrap.servers": brokers, "group.id": topic, "enable.auto.commit": False})
     consumer.assign([confluent_kafka.TopicPartition(topic, each, 0) for each in range(PARTITIONS)])
@@ -108,7 +105,7 @@ def with_confluent(brokers: str, topic: str, count: int, library: str) -> Result
 
 
 def dict_alone(count: int) -> Result:
-    loads = parser("orjson")
+    loads = msgspec.json.decode
     table = {}
     for value in map(price, range(count)):
         table[key_of(value)] = loads(json.dumps(value).encode())
@@ -136,7 +133,7 @@ def measure(port: int, smoke: bool) -> list[Any]:
     brokers, topic, count = source
     asyncio.run(fill(*source))
     runs: dict[Any, list[Result]] = {
-        (load, library): [] for library in ("json", "orjson") for load in (with_table, with_confluent)
+        (load, library): [] for library in PARSERS for load in (with_table, with_confluent)
     }
     try:
         for load, library in list(runs) * (1 if smoke else 3):
@@ -151,8 +148,8 @@ def measure(port: int, smoke: bool) -> list[Any]:
     return [
         dict(label="Table load, default deserializer", value=1000 * default, unit="ms"),
         dict(label="speedup: default against confluent-kafka with json", value=plain / default, unit="x", at_least=1.5),
-        dict(label="speedup: default against confluent-kafka with orjson", value=theirs / default, unit="x"),
-        dict(label="speedup: both with orjson.loads", value=theirs / ours, unit="x", at_least=1.5),
+        dict(label="speedup: default against confluent-kafka with msgspec", value=theirs / default, unit="x"),
+        dict(label="speedup: both with msgspec.json.decode", value=theirs / ours, unit="x", at_least=1.5),
         dict(label="event-loop lag, p99", value=lag["wall"], unit="ms", at_most=5),
         dict(label="CPU time between ticks, p99", value=lag["cpu"], unit="ms", at_most=5),
         dict(label="memory beyond the dict", value=extra / 2**20, unit="MiB", at_most=allowed / 2**20),

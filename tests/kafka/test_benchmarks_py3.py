@@ -2,27 +2,23 @@
 
 import os
 import re
-import shutil
-import subprocess
 import sysconfig
 
 import pytest
 
-from benchmarks import goals, provenance, python313, python_build, report, runner
+from benchmarks import goals, provenance, python_build, report, runner
 from benchmarks.__main__ import main
 from benchmarks.benchmark_broker import BenchmarkBroker
 from benchmarks.figures import RUN_SECONDS
-from benchmarks.instructions.builds import BenchmarkError
 from benchmarks.rows import FEW_RUNS, MISSED_RATE, SHORT_RUNS
 from benchmarks.scenarios import SCENARIOS
-from benchmarks.suites import python27
 from benchmarks.tables import HEADLINES, headlines, rst
 from tests.support import needs
 
 pytestmark = pytest.mark.slow
 
 MACHINE = {
-    "date": "2026-12-01", "python": "3.13.0", "cores": 2, "kafka": "4.4.0", "kiel": "1.0", "records": "compiled",
+    "date": "2026-12-01", "python": "3.15.0", "cores": 2, "kafka": "4.4.0", "kiel": "1.0", "records": "compiled",
     "others": {"aiokafka": "0.14.0"},
 }  # fmt: skip
 
@@ -81,36 +77,13 @@ def test_live_traffic_rows_are_published(kafka, tmpdir):
 
 @pytest.mark.release
 @pytest.mark.timeout(600)
-def test_cluster_scenarios_run_on_their_python(kafka, tmpdir):
-    if not shutil.which(python313.PYTHON) or subprocess.call([python313.PYTHON, "--version"]):
-        needs.missing("Python 3.13 was not found; set KIEL_PYTHON313")
+def test_cluster_rows_are_published(kafka, tmpdir):
     path = str(tmpdir.join("results.json"))
-    options = ["--smoke", "--only", "cluster-200,cluster-200-python313", "--save", path, "--port", str(kafka.port(1))]
-    assert main(options) == 0
+    assert main(["--smoke", "--only", "cluster-200", "--save", path, "--port", str(kafka.port(1))]) == 0
     saved = report.load(path)
-    assert all(saved["results"]["cluster-200"].values()) and all(saved["results"]["cluster-200-python313"].values())
-    assert "200 records/s, consume_until_closed() on Python 3.13 (p50 ms)" in "".join(rst(saved))
+    assert all(saved["results"]["cluster-200"].values())
+    assert "Three brokers, 200 records/s (p50 ms)" in "".join(rst(saved))
     assert provenance.machine_of(saved, "cluster-200") == saved["machine"]
-    own = provenance.machine_of(saved, "cluster-200-python313")
-    assert own["python"].startswith("3.13.") and own["records"] == "compiled"
-
-
-def test_missing_python313_is_reported_with_advice(tmpdir, monkeypatch):
-    monkeypatch.setattr(python313, "PYTHON", str(tmpdir.join("missing")))
-    with pytest.raises(BenchmarkError, match="set KIEL_PYTHON313"), python313.prepared():
-        pass
-
-
-def test_python313_does_not_inherit_an_old_setuptools(tmpdir, monkeypatch):
-    commands = []
-    monkeypatch.setattr(python313, "_version", lambda: "Python 3.13.0")
-    monkeypatch.setattr(python313.importlib.metadata, "version", lambda name: "1.0")
-    monkeypatch.setattr(python313.builds, "run", lambda *command: commands.append(command))
-    monkeypatch.setattr(python313.cache, "entry", lambda name, create: create(str(tmpdir)) or str(tmpdir))
-    python313._environment()
-    install = commands[-1]
-    assert "tornado==1.0" in install
-    assert "setuptools" in install and "setuptools==1.0" not in install
 
 
 def test_default_run_is_as_long_as_the_published_ones(monkeypatch):
@@ -144,25 +117,11 @@ def test_outage_recovery_rows_are_published(kafka, tmpdir):
 
 @pytest.mark.release
 @pytest.mark.timeout(600)
-def test_python27_rows_are_published(kafka, tmpdir):
-    if not shutil.which(python27.PYTHON) or subprocess.call([python27.PYTHON, "--version"]):
-        needs.missing("Python 2.7 was not found; set KIEL_PYTHON27")
-    path = str(tmpdir.join("results.json"))
-    assert main(["--smoke", "--only", "python27", "--save", path, "--port", str(kafka.port(1))]) == 0
-    tables = "".join(rst(report.load(path)))
-    assert tables.count("Kafka 0.9, snappy") == 3 and "kafka-python  kiel 0.9.3" in tables
-    assert "The clients ran on Python 2.7" in tables
-
-
-@pytest.mark.release
-@pytest.mark.timeout(600)
 def test_shop_rows_are_published(kafka, tmpdir):
-    if not shutil.which(python27.PYTHON) or subprocess.call([python27.PYTHON, "--version"]):
-        needs.missing("Python 2.7 was not found; set KIEL_PYTHON27")
     path = str(tmpdir.join("results.json"))
     assert main(["--smoke", "--only", "shop", "--save", path, "--port", str(kafka.port(1))]) == 0
     tables = "".join(rst(report.load(path)))
-    for label in "CPU time per order", "Highest arrival rate", "Catch-up, ", "Catch-up on Python 2.7":
+    for label in "CPU time per order", "Highest arrival rate", "Catch-up, ":
         assert label in tables
 
 
@@ -337,13 +296,18 @@ def test_older_rows_are_not_attributed_to_a_later_cpu(tmpdir):
     assert "= Measured on 2026-12-01 with kiel 1.0, on an unrecorded CPU model." in tables
 
 
+def test_figures_from_an_unsupported_python_say_so(tmpdir):
+    _, tables = publish(tmpdir, (dict(MACHINE, python="3.9.1"), RESULTS))
+    assert "an earlier Python than kiel requires" in tables
+
+
 def test_older_rows_are_not_attributed_to_a_later_run(tmpdir):
-    later = dict(MACHINE, date="2026-12-02", python="3.14.0", build="PGO")
+    later = dict(MACHINE, date="2026-12-02", python="3.15.1", build="PGO")
     reruns = [(later, {name: {"kiel": measured(100000)}}) for name in ("service-batches", "service-produce")]
     _, tables = publish(tmpdir, (MACHINE, RESULTS), *reruns)
     parts = {part.split()[0]: part for part in tables.split(".. begin ")[1:]}
-    assert "Python 3.14.0 (PGO)" in parts["machine"] and "Measured on 2026-12-02" in parts["service-cpu"]
-    assert "Measured on 2026-12-01" in parts["bulk"] and "Python 3.13.0 (build not recorded)" in parts["bulk"]
+    assert "Python 3.15.1 (PGO)" in parts["machine"] and "Measured on 2026-12-02" in parts["service-cpu"]
+    assert "Measured on 2026-12-01" in parts["bulk"] and "Python 3.15.0 (build not recorded)" in parts["bulk"]
     # The rerun also removed this row's older confluent-kafka figure.
     assert "Produce bursts of 1,000 10 (9.0–12) =" in tables
 

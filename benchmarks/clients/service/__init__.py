@@ -1,6 +1,6 @@
 """The service scenarios: one module per client, and the parts that they share.
 
-Every client uses orjson. Consumers are group members that read each record's key, value, headers and offset;
+Every client uses msgspec. Consumers are group members that read each record's key, value, headers and offset;
 the ``values`` functions read only the value. Producers are idempotent and compress with lz4.
 """
 

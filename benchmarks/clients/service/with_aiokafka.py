@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Any
 
 import aiokafka
-import orjson
+import msgspec
 
 from benchmarks.clients import service
 from benchmarks.clients.with_aiokafka import BATCH
@@ -19,7 +19,7 @@ def _member(job: Any, reset: str = "earliest") -> Any:
         *job.topics,
         bootstrap_servers=job.brokers,
         group_id=job.group,
-        value_deserializer=orjson.loads,
+        value_deserializer=msgspec.json.decode,
         auto_offset_reset=reset,
         **job.settings,
     )
@@ -72,7 +72,7 @@ async def process(job: Any, meter: Meter) -> None:
 def _producer(job: Any, **settings: Any) -> Any:
     return aiokafka.AIOKafkaProducer(
         bootstrap_servers=job.brokers,
-        value_serializer=orjson.dumps,
+        value_serializer=msgspec.json.encode,
         compression_type="lz4",
         enable_idempotence=True,
         **settings,

@@ -6,7 +6,7 @@ import time
 from typing import Any
 
 import confluent_kafka
-import orjson
+import msgspec
 
 from benchmarks.clients import service
 from benchmarks.clients.with_confluent import BATCH, TUNED_CONSUMER
@@ -38,7 +38,7 @@ def live(job: Any, meter: Meter) -> None:
                 continue
             if message.error():
                 raise confluent_kafka.KafkaException(message.error())
-            if not meter.add_live([orjson.loads(message.value())]):
+            if not meter.add_live([msgspec.json.decode(message.value())]):
                 return
 
 
@@ -49,7 +49,7 @@ def batches(job: Any, meter: Meter) -> None:
             for message in messages:
                 if message.error():
                     raise confluent_kafka.KafkaException(message.error())
-                message.key(), orjson.loads(message.value())["id"], message.headers()[1], message.offset()
+                message.key(), msgspec.json.decode(message.value())["id"], message.headers()[1], message.offset()
             if not meter.add(len(messages)):
                 return
 
@@ -63,7 +63,7 @@ def iterate(job: Any, meter: Meter, stores_offsets: bool = False) -> None:
                 continue
             if message.error():
                 raise confluent_kafka.KafkaException(message.error())
-            message.key(), orjson.loads(message.value())["id"], message.headers()[1], message.offset()
+            message.key(), msgspec.json.decode(message.value())["id"], message.headers()[1], message.offset()
             if stores_offsets:
                 consumer.store_offsets(message)
             count += 1
@@ -90,7 +90,7 @@ def bursts(job: Any, meter: Meter) -> None:
     producer = _producer(job)
     for burst in meter.rounds(service.BURST):
         for key, value in burst:
-            producer.produce(topic, orjson.dumps(value), key, headers=HEADERS, on_delivery=_delivered)
+            producer.produce(topic, msgspec.json.encode(value), key, headers=HEADERS, on_delivery=_delivered)
         producer.flush()
 
 
@@ -99,11 +99,11 @@ def awaited(job: Any, meter: Meter) -> None:
     (topic,) = job.topics
     producer = _producer(job, **{"linger.ms": 0})
     for key, value in service.BURST:
-        producer.produce(topic, orjson.dumps(value), key, headers=HEADERS, on_delivery=_delivered)
+        producer.produce(topic, msgspec.json.encode(value), key, headers=HEADERS, on_delivery=_delivered)
     producer.flush()
     for _, (key, value) in zip(meter.values(), itertools.cycle(service.BURST)):
         began = time.perf_counter()
-        producer.produce(topic, orjson.dumps(value), key, headers=HEADERS, on_delivery=_delivered)
+        producer.produce(topic, msgspec.json.encode(value), key, headers=HEADERS, on_delivery=_delivered)
         producer.flush()
         meter.latencies.append(time.perf_counter() - began)
     meter.stop()
@@ -116,5 +116,5 @@ def transactions(job: Any, meter: Meter) -> None:
     for records in meter.rounds(service.TRANSACTION):
         producer.begin_transaction()
         for key, value in records:
-            producer.produce(topic, orjson.dumps(value), key, headers=HEADERS)
+            producer.produce(topic, msgspec.json.encode(value), key, headers=HEADERS)
         producer.commit_transaction()

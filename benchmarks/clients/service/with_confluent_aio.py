@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import Any
 
-import orjson
+import msgspec
 from confluent_kafka import KafkaException, aio
 
 from benchmarks.clients import service
@@ -24,7 +24,7 @@ async def _member(job: Any) -> AsyncIterator[Any]:
 def _read(message: Any) -> None:
     if message.error():
         raise KafkaException(message.error())
-    message.key(), orjson.loads(message.value())["id"], message.headers()[1], message.offset()
+    message.key(), msgspec.json.decode(message.value())["id"], message.headers()[1], message.offset()
 
 
 async def batches(job: Any, meter: Meter) -> None:
@@ -59,14 +59,14 @@ async def bursts(job: Any, meter: Meter) -> None:
     (topic,) = job.topics
     async with aio.AIOProducer(producer_settings(job)) as producer:
         for burst in meter.rounds(service.BURST):
-            sent = [await producer.produce(topic, orjson.dumps(value), key) for key, value in burst]
+            sent = [await producer.produce(topic, msgspec.json.encode(value), key) for key, value in burst]
             await producer.flush()
             await asyncio.gather(*sent)
 
 
 async def awaited(job: Any, meter: Meter) -> None:
     async def produce(topic: str, value: Any, key: bytes, headers: Any) -> None:
-        sent = await producer.produce(topic, orjson.dumps(value), key)
+        sent = await producer.produce(topic, msgspec.json.encode(value), key)
         # Otherwise the producer would buffer the record for a second.
         await producer.flush()
         await sent
@@ -82,5 +82,5 @@ async def transactions(job: Any, meter: Meter) -> None:
         for records in meter.rounds(service.TRANSACTION):
             await producer.begin_transaction()
             for key, value in records:
-                await producer.produce(topic, orjson.dumps(value), key)
+                await producer.produce(topic, msgspec.json.encode(value), key)
             await producer.commit_transaction()

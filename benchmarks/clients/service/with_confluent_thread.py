@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 import confluent_kafka
-import orjson
+import msgspec
 
 from benchmarks.clients import service
 from benchmarks.clients.service.with_confluent import producer_settings
@@ -34,7 +34,7 @@ def _producing(job: Any, **settings: Any) -> Iterator[Callable[..., Awaitable[An
             else:
                 loop.call_soon_threadsafe(acknowledged.set_exception, confluent_kafka.KafkaException(error))
 
-        producer.produce(topic, orjson.dumps(value), key, headers=headers, on_delivery=delivered)
+        producer.produce(topic, msgspec.json.encode(value), key, headers=headers, on_delivery=delivered)
         return acknowledged
 
     thread = threading.Thread(target=poll)

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Generator
 from typing import Any
 
-import orjson
+import msgspec
 from tornado import gen
 
 import kiel
@@ -15,7 +15,7 @@ from benchmarks.orders import HEADERS
 
 def _member(job: Any) -> Any:
     return kiel.ManagedConsumer(
-        job.brokers, job.group, job.topics, deserializer=orjson.loads, auto_offset_reset="earliest"
+        job.brokers, job.group, job.topics, deserializer=msgspec.json.decode, auto_offset_reset="earliest"
     )
 
 
@@ -113,7 +113,7 @@ async def process(job: Any, meter: Meter) -> None:
 
 
 def _producer(job: Any, **settings: Any) -> Any:
-    return kiel.Producer(job.brokers, serializer=orjson.dumps, compression="lz4", **settings)
+    return kiel.Producer(job.brokers, serializer=msgspec.json.encode, compression="lz4", **settings)
 
 
 async def bursts(job: Any, meter: Meter) -> None:
