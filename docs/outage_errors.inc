@@ -1,5 +1,5 @@
 Add your library's classes to ``outage_errors=(ConnectionError, TimeoutError)`` to cover refused, dropped and silent connections, and failed DNS
-lookups. Before Python 3.11, also add ``asyncio.TimeoutError`` and ``socket.timeout``. The table does not cover an HTTP status such as 503, so
+lookups. The table does not cover an HTTP status such as 503, so
 raise ConnectionError for it in your handler.
 
 .. list-table::

@@ -35,7 +35,7 @@ PATIENCE = 30
 HANDLED = re.compile(r"\S+\[(\d+)\] (\d+): ")
 
 
-class Worker(object):
+class Worker:
     """A process of worker.py. What it has handled is added to `handled`, what else it says is shown.
 
     ``count`` is how many records that were, ``is_member`` whether it has reached Kafka and ZooKeeper.
@@ -82,7 +82,7 @@ class Worker(object):
             self._process.proc.wait()
 
 
-class Show(object):
+class Show:
     """``sent`` has the (partition, offset) of each number that was sent; ``handled`` how often each was handled."""
 
     def __init__(self, options):

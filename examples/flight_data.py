@@ -47,7 +47,7 @@ def flights(count=TOTAL):
                 yield flight
 
 
-class Summary(object):
+class Summary:
     """Counts flights as they come; `total` is how many there should be."""
 
     def __init__(self, total):

@@ -72,7 +72,7 @@ def produce(producer, topic, flights, summary, progress):
         progress.add_produced(len(chunk))
 
 
-class Member(object):
+class Member:
     """Reads its share of the flights into `summary`, and says so whenever it gets another share."""
 
     def __init__(self, name, create_consumer, topic, summary, progress, **options):
@@ -112,7 +112,7 @@ class Member(object):
         self.progress.say("{} {} {} ({:,} flights so far)".format(self.name, what, share, handled))
 
 
-class Flights(object):
+class Flights:
     """Sends `total` flights to a topic and reads them back; `options` are for the consumers.
 
     ``sent`` sums up what was sent, ``summary`` what came.

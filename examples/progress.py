@@ -12,7 +12,7 @@ except ImportError:
 LINES = 5
 
 
-class Progress(object):
+class Progress:
     """:param total: how many records there are
     :param members: the names of those that consume them
     """

@@ -27,19 +27,17 @@ def serve(shop, sockets, processes):
     def main():
         loops = yield shop.start()
         server.add_sockets(sockets)
-        yield kiel.run_until_stopped(server, *(shop.clients + loops))
+        yield kiel.run_until_stopped(server, *shop.clients, *loops)
 
     try:
         ioloop.IOLoop.current().run_sync(main)
     finally:
-        watchdog = threading.Thread(target=force_exit)
-        watchdog.daemon = True
-        watchdog.start()
+        threading.Thread(target=force_exit, daemon=True).start()
 
 
-def force_exit(sleep=time.sleep):  # An exiting Python 2.7 clears the globals.
+def force_exit():
     """Python waits for executor threads at exit, even for a hung insert."""
-    sleep(5)
+    time.sleep(5)
     logging.error("a thread is still running after the shutdown; exiting anyway")
     os._exit(1)
 
@@ -72,8 +70,7 @@ def listen(host, port):
     address = "%s:%d" % sockets[0].getsockname()[:2]
     print("Order at http://%s/ or with curl. Ctrl-C stops the shop.\n" % address)
     print("    curl -L -d item=book %s/orders" % address)
-    print("    curl %s/health\n" % address)
-    sys.stdout.flush()
+    print("    curl %s/health\n" % address, flush=True)
     return sockets
 
 

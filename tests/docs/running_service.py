@@ -3,12 +3,12 @@
 import contextlib
 import errno
 import fcntl
+import http.client
 import os
+import queue
 import signal
 import sys
 import threading
-
-from six.moves import http_client, queue
 
 from kiel.testing.state.share_group import ShareGroup
 from tests.docs import blocks, host_packages, service_listings
@@ -46,11 +46,11 @@ class Requests:
 
     def _is_answered(self, method, path, arguments):
         headers = {"Content-Type": "application/x-www-form-urlencoded"}
-        with contextlib.closing(http_client.HTTPConnection("127.0.0.1", self._port)) as connection:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self._port)) as connection:
             try:
                 connection.request(method, path + "?" + arguments, arguments if method == "POST" else None, headers)
                 connection.getresponse().read()
-            except OSError, http_client.HTTPException:
+            except OSError, http.client.HTTPException:
                 return False
         return True
 

@@ -81,7 +81,6 @@ class Listing:
         starts_without_kafka=False,
         close_seconds=None,
         needs_host=False,
-        runs_on_python2=False,
     ):
         self.name = name
         self.sources = sources if isinstance(sources, dict) else {"service.py": sources}
@@ -101,7 +100,6 @@ class Listing:
         self.starts_without_kafka = starts_without_kafka
         self.close_seconds = close_seconds
         self.needs_host = needs_host
-        self.runs_on_python2 = runs_on_python2
 
     def files(self):
         files = {name: "\n".join(map(_code_of, parts)) for name, parts in self.sources.items()}
@@ -312,14 +310,12 @@ LISTINGS = [
         [("README.md", "def bill_orders")],
         [('print("billed: " + order["item"])', 'probe.work(order["id"])'), (README_SERVERS, OWN_SERVERS)],
         loop=OWN_LOOP,
-        runs_on_python2=True,
     ),
     Listing(
         "quickstart",
         ["import logging; logging.basicConfig()", ("docs/quickstart.rst", "run_sync")],
         [("print(order)", 'probe.work(order["id"])'), ("range(3)", "range(0)")],
         loop=OWN_LOOP,
-        runs_on_python2=True,
     ),
     Listing(
         "upgrading",
@@ -330,7 +326,6 @@ LISTINGS = [
             ("docs/upgrading.rst", "run_sync"),
         ],
         loop=OWN_LOOP,
-        runs_on_python2=True,
     ),
     Listing(
         "shop",
@@ -340,7 +335,6 @@ LISTINGS = [
         forking=SHOP + " --processes 2",
         forwards_signals=False,
         loop=CONSUME_LOOP,
-        runs_on_python2=True,
     ),
     Listing(
         "own_signal_handler",
@@ -348,7 +342,6 @@ LISTINGS = [
         forking="service.py --fork",
         forwards_signals=False,
         loop=OWN_LOOP,
-        runs_on_python2=True,
     ),
     Listing(
         "own_signal_handler_with_process",
@@ -362,7 +355,6 @@ LISTINGS = [
         forking="service.py --fork",
         forwards_signals=False,
         loop=OWN_LOOP,
-        runs_on_python2=True,
     ),
     Listing(
         "typed_service",

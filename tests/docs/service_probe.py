@@ -1,11 +1,10 @@
 """Runs inside a service listing as the module ``probe``. It is the handler's work, and reports to the test in a file.
 
-An order's id says what its handler does. "compute" and "query" last until the test creates the file ``release``.
+An order's id says what its handler does. "compute" lasts until the test creates the file ``release``.
 """
 
 import fcntl
 import os
-import socket
 import threading
 import time
 
@@ -34,12 +33,9 @@ def work(order_id, produces_last=True):
         raise kiel.Reject("the order is invalid")
     if order_id == "hang":
         time.sleep(1.5 * HANDLER_TIMEOUT_MS / 1000)
-    if order_id in ("compute", "query"):
+    if order_id == "compute":
         _produce_without_waiting("before")
-        if order_id == "query":
-            _query()
-        else:
-            _compute()
+        _compute()
     if produces_last:
         _produce_without_waiting(order_id)
     report("handled", order_id)
@@ -55,23 +51,6 @@ def _compute():
         sum(range(10000))
 
 
-def _query():
-    """Block in a system call, as a database driver does."""
-    client, database = socket.socketpair()
-
-    def answer():
-        database.recv(1)
-        time.sleep(0.1)  # lets the handler enter its recv()
-        report("started")
-        while not _is_released():
-            time.sleep(0.01)
-        database.sendall(b"r")
-
-    _start_thread(answer)
-    client.sendall(b"q")
-    client.recv(1)
-
-
 def _produce_without_waiting(name):
     # Bokeh runs its hooks' module twice, and uses only the first copy's clients.
     for producer in _producers[:1]:
@@ -80,9 +59,7 @@ def _produce_without_waiting(name):
 
 
 def _start_thread(target):
-    thread = threading.Thread(target=target)
-    thread.daemon = True
-    thread.start()
+    threading.Thread(target=target, daemon=True).start()
 
 
 def shared(producer_class):

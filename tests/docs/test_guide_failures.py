@@ -1,4 +1,4 @@
-"""The shop of docs/tornado.rst with bad records, failing handlers and an outage. Python 2.7 runs these tests too."""
+"""The shop of docs/tornado.rst with bad records, failing handlers and an outage."""
 
 import contextlib
 import json
@@ -41,13 +41,13 @@ class Service:
 
     @gen.coroutine
     def status(self, path, **options):
-        raise gen.Return((yield self.fetch(path, **options)).code)
+        return (yield self.fetch(path, **options)).code
 
     @gen.coroutine
     def health(self):
         response = yield self.fetch("/health")
         assert response.code == 200
-        raise gen.Return(json.loads(response.body))
+        return json.loads(response.body)
 
     def until_healthy(self):
         return until(self.health, accept=lambda report: report == {"billing": HEALTHY, "archive": HEALTHY})
@@ -229,8 +229,8 @@ def test_unusual_orders_do_not_hold_their_partition(kiel_cluster, kiel_zookeeper
     yield service.stop()
     billed = [each["id"] for each in kiel_cluster.values("invoices")]
     rejected = set(kiel_cluster.values("rejects", bytes))
-    assert (billed[0], billed[-1]) == ("note", "last")
-    assert len(billed) + len(rejected) == len(orders)  # Python 2.7 can store half of an emoji.
+    assert billed == ["note", "last"]
+    assert len(billed) + len(rejected) == len(orders)
     rejected.remove(b"x" * 900000)
     assert json.loads(long_item) in [json.loads(each) for each in rejected]
 

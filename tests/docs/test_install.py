@@ -4,10 +4,8 @@ import asyncio
 import contextlib
 import os
 import re
-import shutil
 import subprocess
 import sys
-import tempfile
 
 import pytest
 
@@ -17,10 +15,6 @@ from tests.docs.web_application import WebApplication
 from tests.support import needs
 from tests.support.waiting import until
 
-CURRENT = "%d.%d" % sys.version_info[:2]
-OTHER_VERSIONS = [
-    pytest.param(each, marks=pytest.mark.soak) for each in ("3.8", "3.11", "3.13", "3.15") if each != CURRENT
-]
 PRINT_IMPLEMENTATION = "from kiel.protocol.records import chosen; print(chosen.implementation)"
 URL = "https://example.com/kiel"
 
@@ -34,43 +28,26 @@ def call(*command, **environment):
     }
     base_environment["CFLAGS"] = "-O0"  # compiles in a fraction of the time
     base_environment["PIP_COMPILE"] = "false"
-    # Python 3.8's pip leaves certificate files in TMPDIR.
-    with tempfile.TemporaryDirectory() as base_environment["TMPDIR"]:
-        try:
-            return subprocess.check_output(
-                [str(each) for each in command],
-                env=dict(base_environment, **environment),
-                stderr=subprocess.STDOUT,
-                text=True,
-                cwd="/",
-            )
-        except subprocess.CalledProcessError as error:
-            raise AssertionError("%s: %s" % (" ".join(map(str, command)), error.output))
-
-
-def interpreter(version):
-    """Return the path of that Python version, or None. A pyenv shim can be on PATH without a working interpreter."""
-    if version == CURRENT:
-        return sys.executable
-    name = shutil.which("python" + version)
-    done = name and subprocess.run([name, "-c", "import sys; print(sys.executable)"], capture_output=True, text=True)
-    return done.stdout.strip() if done and done.returncode == 0 else None
-
-
-@pytest.fixture(scope="module", params=[CURRENT] + OTHER_VERSIONS)
-def version(request):
-    return request.param
+    try:
+        return subprocess.check_output(
+            [str(each) for each in command],
+            env=dict(base_environment, **environment),
+            stderr=subprocess.STDOUT,
+            text=True,
+            cwd="/",
+        )
+    except subprocess.CalledProcessError as error:
+        raise AssertionError("%s: %s" % (" ".join(map(str, command)), error.output))
 
 
 @pytest.fixture(scope="module")
-def clone(version, tmp_path_factory):
-    """A fresh clone in which ``make dist`` has built the distributions for that Python version."""
+def clone(tmp_path_factory):
+    """A fresh clone in which ``make dist`` has built the distributions."""
     if not os.path.exists(os.path.join(blocks.ROOT, ".git")):
         needs.missing("the source tree is not a git clone")
     path = tmp_path_factory.mktemp("clone") / "kiel"
     call("git", "clone", "--quiet", blocks.ROOT, path)
-    python = interpreter(version) or needs.missing("cannot find Python " + version)
-    call("make", "-C", path, "dist", "PYTHON=" + sys.executable, "PYTHONS=" + python, "KIEL_URL=" + URL)
+    call("make", "-C", path, "dist", "PYTHON=" + sys.executable, "KIEL_URL=" + URL)
     return path
 
 
@@ -82,8 +59,9 @@ def test_sdist_metadata_has_only_absolute_links(clone):
     assert URL + "/docs/performance.rst" in links and [link for link in links if not link.startswith("https://")] == []
 
 
-def test_pure_wheel_is_offered_only_to_python_2(clone):
-    assert [path.name.split("-", 2)[2] for path in (clone / "dist").glob("*-any.whl")] == ["py2-none-any.whl"]
+def test_no_pure_wheel_is_built(clone):
+    """pip would prefer it to the sdist, and not compile the extensions."""
+    assert list((clone / "dist").glob("*-any.whl")) == []
 
 
 async def check_processing_service(python, cluster):
@@ -97,14 +75,14 @@ async def check_processing_service(python, cluster):
 
 
 @pytest.mark.parametrize("from_git", [False, True], ids=["wheel", "git"])
-def test_installed_package_runs_the_introductory_programs(clone, version, from_git, tmp_path, kiel_cluster):
-    call(interpreter(version), "-m", "venv", tmp_path / "env")
+def test_installed_package_runs_the_introductory_programs(clone, from_git, tmp_path, kiel_cluster):
+    call(sys.executable, "-m", "venv", tmp_path / "env")
     python = tmp_path / "env/bin/python"
     program = tmp_path / "program.py"
     packages = clone / "dist"
     program.write_text(blocks.python("docs/index.rst")[0])
     (sdist,) = packages.glob("*.tar.gz")
-    (wheel,) = packages.glob("*-cp%s-manylinux*.whl" % version.replace(".", ""))
+    (wheel,) = packages.glob("*-manylinux*.whl")
 
     def install(distribution, expected, *options, **environment):
         call(python, "-m", "pip", "install", "--quiet", *options, distribution, **environment)

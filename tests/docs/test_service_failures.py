@@ -1,6 +1,6 @@
 """The failure table: every service listing of the README and the manual, under every failure that applies to it.
 
-``service_listings.py`` has the rows. CI runs ``SAMPLE``, also on Python 2.7, and ``make test-release`` the other cells.
+``service_listings.py`` has the rows. CI runs ``SAMPLE``, and ``make test-release`` the other cells.
 """
 
 import contextlib
@@ -17,10 +17,9 @@ from tests.docs.service_listings import CONSUME_LOOP, LISTINGS, OWN_LOOP, PROCES
 
 SAMPLE = {
     ("own_signal_handler", "sigterm_while_computing"),
-    ("own_signal_handler", "sigterm_during_query"),
     ("own_signal_handler", "loop_fails_later"),
     ("own_signal_handler_with_process", "ctrl_c_while_computing"),
-    ("upgrading", "sigterm_during_query"),
+    ("upgrading", "sigterm_while_computing"),
     ("readme", "kafka_down_during_stop"),
     ("ioloop_start", "forked_workers"),
     ("typed_service", "loop_fails_at_start"),
@@ -82,24 +81,20 @@ def assert_graceful_exit(service):
     assert_no_errors(service)
 
 
-def stop_busy_handler(service, order_id, number):
-    start_busy_handler(service, order_id)
+def stop_busy_handler(service, number):
+    start_busy_handler(service, "compute")
     delay_next_records(service)
     signal_and_release(service, number)
     assert_graceful_exit(service)
-    assert order_id in service.reported("handled")
+    assert "compute" in service.reported("handled")
 
 
 def sigterm_while_computing(service):
-    stop_busy_handler(service, "compute", signal.SIGTERM)
+    stop_busy_handler(service, signal.SIGTERM)
 
 
 def ctrl_c_while_computing(service):
-    stop_busy_handler(service, "compute", signal.SIGINT)
-
-
-def sigterm_during_query(service):
-    stop_busy_handler(service, "query", signal.SIGTERM)
+    stop_busy_handler(service, signal.SIGINT)
 
 
 def start_counting_consumers(service):
@@ -198,8 +193,6 @@ def failures_of(listing):
     if signal.SIGTERM in listing.signals:
         yield sigterm_while_computing
     yield ctrl_c_while_computing
-    if listing.runs_on_python2:  # Python 3 repeats an interrupted system call.
-        yield sigterm_during_query
     if listing.loop:
         yield loop_fails_at_start
         yield loop_fails_later

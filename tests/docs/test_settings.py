@@ -29,12 +29,9 @@ def test_every_setting_is_declared_once_and_shown():
     assert sorted(shown) == sorted(set().union(*map(settings.names, CLIENTS)))
 
 
-def test_share_consumer_declares_every_setting_without_replacing_those_of_other_clients():
+def test_share_consumer_declares_every_setting():
     names = {setting.name for setting in declared("kiel.clients.share") + declared("kiel.clients.client")}
     assert names == settings.names(kiel.ShareConsumer)
-    for module_name, _ in TABLES:
-        for setting in declared(module_name):
-            assert setting.is_reused or settings.DECLARED[setting.name] is setting
 
 
 @pytest.mark.parametrize("module_name, class_name", TABLES)

@@ -1,4 +1,4 @@
-"""Runs the shop, the code of docs/tornado.rst and the README's Tornado application. Python 2.7 runs these tests too."""
+"""Runs the shop, the code of docs/tornado.rst and the README's Tornado application."""
 
 import collections
 import contextlib
@@ -38,8 +38,7 @@ def fetch(port, path, body=None):
 
 def with_async_def(code):
     """Convert a file to native coroutines, as the guide's introduction says."""
-    code = re.sub(r"@gen.coroutine\n *def", "async def", code)
-    return re.sub(r"raise gen.Return\((.*)\)", r"return \1", code).replace("yield ", "await ")
+    return re.sub(r"@gen.coroutine\n *def", "async def", code).replace("yield ", "await ")
 
 
 @pytest.fixture

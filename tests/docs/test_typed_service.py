@@ -10,12 +10,7 @@ from tests.docs.reader import follow_page
 
 PAGE = "docs/typed_service.rst"
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.embedded,
-    pytest.mark.timeout(900),
-    pytest.mark.skipif(sys.version_info < (3, 10), reason="the guide requires Python 3.10 or later"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.embedded, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(autouse=True)

@@ -6,7 +6,6 @@ import subprocess
 import sys
 
 import pytest
-import six
 
 from tests.support import flights
 from tests.support.embedded import embedded_cluster
@@ -86,7 +85,6 @@ def check_zookeeper_stage(lines, total, lighter_partitions):
 
 
 @pytest.mark.embedded
-@pytest.mark.skipif(six.PY2, reason="on Python 2.7 there is no cluster inside the process")
 def test_on_a_cluster_inside_the_process(environment):
     code, lines, err = run(environment, "--flights", "40000", "--partitions", "5", "--session-timeout-ms", "20000")
     assert (code, err) == (0, "")

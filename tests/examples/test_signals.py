@@ -35,5 +35,4 @@ loop.start()
 
 @pytest.mark.real_time
 def test_signal_does_not_fail_a_blocking_query():
-    """By default, Python 2.7 fails the call with EINTR."""
     assert process.run([sys.executable, "-c", PROGRAM, os.path.join(blocks.ROOT, "examples")]) == b"r\n"

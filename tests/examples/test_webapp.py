@@ -6,9 +6,9 @@ import signal
 import sys
 import threading
 import time
+from urllib import request
 
 import pytest
-from six.moves.urllib import request
 
 from tests.support.embedded import embedded_cluster
 from tests.support.flights import EXAMPLES
