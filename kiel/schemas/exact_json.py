@@ -1,9 +1,10 @@
 """Parses JSON without losing the digits that a float cannot hold."""
 
 import decimal
-import json
 import re
 from typing import Any
+
+from kiel.clients.record_serialization import loads_utf8
 
 # A float keeps 15 digits, and exponents of two digits.
 _LONG_NUMBER = re.compile(rb"[\d.]{17}|\d[eE][-+]?\d{3}")
@@ -17,7 +18,7 @@ class ExactNumber(float):
 
 
 def loads(text: str | bytes) -> Any:
-    return json.loads(text, parse_float=ExactNumber)
+    return loads_utf8(text, parse_float=ExactNumber)
 
 
 def may_lose_digits(data: bytes) -> bool:
@@ -29,5 +30,5 @@ def loses_digits(data: bytes) -> bool:
     """Whether a valid document has a number that changes on its way through a float."""
     numbers: list[str] = []
     if may_lose_digits(data):
-        json.loads(data, parse_float=numbers.append)
+        loads_utf8(data, parse_float=numbers.append)
     return any(decimal.Decimal(each) != decimal.Decimal(repr(float(each))) for each in numbers)

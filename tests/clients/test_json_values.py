@@ -1,27 +1,20 @@
 import json
+import struct
 import subprocess
 import sys
 
 import pytest
-import six
-from hypothesis import assume, given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kiel.clients.record_serialization import read_with_json, read_with_orjson, to_json
+from kiel.clients.record_serialization import from_json, loads_utf8, read_with_json, read_with_msgspec, to_json
+from kiel.schemas import exact_json
 
-try:
-    import orjson
-except ImportError:  # It has no wheel for Python 2.7, and few for 3.15.
-    orjson = None
+both = pytest.mark.parametrize("read", [read_with_json, read_with_msgspec])
 
-HAS_ORJSON = orjson is not None
-both = pytest.mark.parametrize(
-    "read",
-    [
-        read_with_json,
-        pytest.param(read_with_orjson, marks=pytest.mark.skipif(not HAS_ORJSON, reason="needs orjson")),
-    ],
-)
+
+def standard(value):
+    return json.loads(value.decode("utf-8-sig", "surrogatepass"))
 
 
 def outcome(function, value):
@@ -30,8 +23,7 @@ def outcome(function, value):
         return repr(function(value))
     except (TypeError, ValueError) as error:
         return "%s: %s" % (type(error).__name__, error)
-    except RuntimeError as error:
-        # Too many levels: on Python 2.7 the text tells a "unicode string" from a "byte string".
+    except RecursionError as error:
         return type(error).__name__
 
 
@@ -55,6 +47,9 @@ def nested(levels, opening=b"[", closing=b"]"):
         b"-0",
         b"-0.0",
         b"1e999",
+        b"1e-999",
+        b"2.4703282292062328e-324",
+        b"9007199254740993.00000000000000000000000001",
         b"-1e999",
         b"9" * 400 + b"e-300",
         b"NaN",
@@ -85,8 +80,9 @@ def nested(levels, opening=b"[", closing=b"]"):
         b"[1,]",
         b'{"a": 1, "b": 2, "a": 3}',
         b"{1: 2}",
-        u'{"\xe4": 1}'.encode("utf-16-be"),
-        # More levels than json follows up to Python 3.11, than orjson does, and than either does.
+        b"\xef\xbb\xbf[NaN]",
+        b"\xef\xbb\xbf\xef\xbb\xbf1",
+        # Many levels, and more than either library reads.
         nested(1010),
         nested(1010, b'{"a":', b"}"),
         nested(1100),
@@ -95,7 +91,7 @@ def nested(levels, opening=b"[", closing=b"]"):
     ids=lambda value: repr(value[:20]),
 )
 def test_a_value_gives_what_the_standard_library_gives(read, value):
-    assert outcome(read, value) == outcome(json.loads, value)
+    assert outcome(read, value) == outcome(standard, value)
 
 
 numbers = st.from_regex(r"\A-?(0|[1-9][0-9]{0,24})(\.[0-9]{1,25})?([eE][-+]?[0-9]{1,3})?\Z")
@@ -121,28 +117,63 @@ def texts(draw):
         separators = draw(st.sampled_from([(",", ":"), (", ", ": "), (" ,\n", "\t:")]))
         escaped = draw(st.booleans())
         text = json.dumps(draw(structures), ensure_ascii=escaped, separators=separators)
-        text = text if isinstance(text, bytes) else text.encode("utf-8", "replace")
+        text = text.encode("utf-8", "replace")
     for _ in range(draw(st.integers(0, 2))):
         begin = draw(st.integers(0, len(text)))
         text = text[:begin] + draw(pieces) + text[begin + draw(st.integers(0, 2)) :]
-    # Python 2.7's json rejects a byte order mark.
-    assume(six.PY3 or not text.startswith((b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff", b"\0\0\xfe\xff")))
     return text
 
 
-@pytest.mark.parametrize(
-    "before, chosen",
-    [
-        ("", "read_with_orjson" if HAS_ORJSON else "read_with_json"),
-        ("import sys; sys.modules['orjson'] = None; ", "read_with_json"),
-        ("import sys; sys.modules['orjson'] = sys; sys.__version__ = '3.9.14'; ", "read_with_json"),
-    ],
-    ids=["as installed", "without orjson", "an orjson that can crash"],
-)
+def run(program):
+    return subprocess.check_output([sys.executable, "-W", "error", "-c", program], text=True).split()
+
+
 @pytest.mark.real_time
-def test_consumers_read_with_what_is_installed(before, chosen):
-    code = before + "import kiel; print(kiel.SingleConsumer('localhost').deserializer.__name__)"
-    assert subprocess.check_output([sys.executable, "-c", code]).decode().strip() == chosen
+def test_consumers_use_msgspec_except_in_a_subinterpreter():
+    member = """
+import kiel
+read = kiel.SingleConsumer("localhost").deserializer
+print(read.__name__, read(b"[1]"), flush=True)
+"""
+    program = "from concurrent import interpreters\nother = interpreters.create()\nother.exec(%r)\nother.close()"
+    assert run(member + program % member) == ["read_with_msgspec", "[1]", "read_with_json", "[1]"]
+
+
+@pytest.mark.real_time
+def test_deep_nesting_has_the_limit_of_json_and_does_not_crash():
+    """msgspec needs more stack for each level than json does. A thread with a small stack reaches both limits."""
+    program = """
+import threading
+from kiel.clients.record_serialization import from_json, read_with_json
+
+def is_read(read, value):
+    try:
+        read(value)
+    except RecursionError:
+        return False
+    return True
+
+def compare():
+    for opening, closing in (b"[", b"]"), (b'{"a":', b"}"):
+        values = [opening * levels + b"1" + closing * levels for levels in (*range(100, 5000, 100), 1000000)]
+        found, expected = [[is_read(read, each) for each in values] for read in (from_json, read_with_json)]
+        print(found[0], found[-1], abs(sum(found) - sum(expected)) <= 1)
+
+threading.stack_size(256 * 1024)
+threading.Thread(target=compare).start()
+"""
+    assert run(program) == ["True", "False", "True"] * 2
+
+
+@pytest.mark.parametrize("read", [from_json, read_with_json, loads_utf8, exact_json.loads])
+@pytest.mark.parametrize(
+    "value",
+    [struct.pack(">i", 52), struct.pack(">h", 52), struct.pack("<i", 52)]
+    + ['{"a": 1}'.encode(encoding) for encoding in ("utf-16", "utf-16-be", "utf-16-le", "utf-32", "utf-32-be")],
+)
+def test_no_other_encoding_than_utf8_is_detected(read, value):
+    with pytest.raises(ValueError):
+        read(value)
 
 
 class Unknown(object):
@@ -209,10 +240,11 @@ def test_any_message_is_written_as_the_standard_library_does(message):
 
 
 @both
+@settings(max_examples=4 * settings().max_examples)
 @given(value=texts())
 def test_any_text_gives_what_the_standard_library_gives(read, value):
-    """Invariant: for all bytes, the value or the error is that of json.loads, whatever reads them."""
-    assert outcome(read, value) == outcome(json.loads, value)
+    """Invariant: for all bytes, the value or the error is that of json.loads for UTF-8, whatever reads them."""
+    assert outcome(read, value) == outcome(standard, value)
 
 
 @both
@@ -220,6 +252,7 @@ def test_byte_order_mark_is_ignored(read):
     assert read(u'\ufeff{"\xe4": 1}'.encode("utf-8")) == {u"\xe4": 1}
 
 
-@pytest.mark.skipif(not six.PY2, reason="Python 3 requires bytes")
-def test_non_ascii_unicode_is_read_on_python_2():
-    assert read_with_json(u'{"a":"\xe9"}') == {"a": u"\xe9"}
+@given(number=numbers)
+def test_any_number_has_the_value_that_json_reads(number):
+    """Invariant: msgspec rounds as json does, and keeps integers of any size."""
+    assert repr(from_json(number.encode())) == repr(json.loads(number))

@@ -1,10 +1,10 @@
 """Parses the output of ``kiel consume --format json`` back into records, for ``kiel produce --restore``."""
 
 import base64
-import json
 from typing import Any
 
 from kiel.cli.commands.files.line_formats import Attributes, Records, Refused, shown, to_bytes
+from kiel.clients.record_serialization import loads_utf8
 
 _DATA_FIELDS = {"key", "key_base64", "key_types", "value", "value_base64", "value_types"}
 _OTHER_FIELDS = {"topic", "partition", "offset", "timestamp", "headers"}
@@ -56,7 +56,7 @@ class DumpParser:
 
 def _document(line: str | bytes) -> dict[str, Any]:
     try:
-        document = json.loads(line)
+        document = loads_utf8(line)
     except (ValueError, RecursionError) as error:
         raise Refused("invalid JSON: %s" % error) from None
     # A missing value must not become a tombstone, which would delete the key.

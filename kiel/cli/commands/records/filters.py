@@ -8,9 +8,10 @@ from typing import Any
 
 from kiel import Record
 from kiel.cli.commands import command_runner, output
+from kiel.clients.record_serialization import loads_utf8
 
 # Returns None if it cannot decode the record.
-Filter = Callable[[Record], bool | None]
+type Filter = Callable[[Record], bool | None]
 
 # Consecutive escapes are decoded together, because two of them can be a surrogate pair.
 _JSON_ESCAPES = re.compile(rb'(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+')
@@ -138,6 +139,6 @@ def _where(text: str) -> Filter:
 def _parsed(text: str | bytes) -> Any:
     """Parse JSON, or return _NOTHING if it is invalid."""
     try:
-        return json.loads(text)
+        return loads_utf8(text)
     except TypeError, ValueError, RecursionError:
         return _NOTHING
