@@ -48,7 +48,7 @@ def pip_settings() -> dict[str, str]:
     for section in "global.", "install.", ":env:.":
         for line in output.splitlines():
             if line.startswith(section):
-                name, _, value = line[len(section) :].partition("=")
+                name, _, value = line.removeprefix(section).partition("=")
                 settings[name] = ast.literal_eval(value)
     return {name: value for name, value in settings.items() if value and name not in IGNORED_SETTINGS}
 
@@ -86,8 +86,7 @@ def main(arguments: list[str]) -> int:
     if reason is None:
         return 0
     print(f"Installing with pip, which takes longer, because {reason}.", flush=True)
-    # Older versions cannot install a project with a pyproject.toml in editable mode.
-    return subprocess.call([*PIP_INSTALL, "pip>=21.3"]) or subprocess.call(PIP_INSTALL + arguments)
+    return subprocess.call(PIP_INSTALL + arguments)
 
 
 if __name__ == "__main__":

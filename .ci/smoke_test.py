@@ -111,7 +111,8 @@ def main() -> None:
     if loop == "uvloop":
         import uvloop
 
-        asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
+        # Tornado calls the function by its first name, and asyncio.run() by its second.
+        asyncio.new_event_loop = asyncio.events.new_event_loop = uvloop.new_event_loop
     assert asyncio.run(event_loop_package()) == loop
 
     for codec in "none", "gzip", "snappy", "lz4", "zstd":

@@ -4,7 +4,6 @@ import gc
 import logging
 import os
 import socket
-import sys
 import time
 
 import hypothesis
@@ -12,8 +11,8 @@ import pytest
 from kazoo.handlers.threading import SequentialThreadingHandler
 
 from tests.support import kafka as kafka_servers
-from tests.support import kerberos, needs, relayed_servers, scheduling, secrets, virtual_time
-from tests.support.case_sampling import TESTS_PER_FILE, OneCasePerTest, mark_sample
+from tests.support import kerberos, modes, needs, relayed_servers, scheduling, secrets, virtual_time
+from tests.support.case_sampling import mark_sample
 from tests.support.clients import GROUP_OPTIONS
 from tests.support.zookeeper import ZooKeeperServer
 
@@ -28,11 +27,8 @@ pytest.register_assert_rewrite(
     "tests.support.zookeeper_rigs",
 )
 
-# Files of what only Python 3 has: native coroutines, or confluent-kafka.
-collect_ignore_glob = []
-
-# CI runs Kafka 0.8.2, 0.9 and 4.4. A test that has one of these versions as a parameter is a release test.
-RELEASE_BROKERS = {"0.10.2.2", "1.1.1", "2.8.2", "3.9.2"}
+# CI runs Kafka 0.8.2, 0.9, 0.10.2, 2.8 and 4.4. A test that has one of these versions as a parameter is a release test.
+RELEASE_BROKERS = {"1.1.1", "3.9.2"}
 PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy", "no_proxy")
 WATCHED = ("kiel", "tornado", "asyncio", "concurrent")
 # These directories and modules run on the virtual clock.
@@ -51,7 +47,7 @@ hypothesis.settings.register_profile(
     suppress_health_check=[hypothesis.HealthCheck.too_slow],
 )
 hypothesis.settings.register_profile("soak", hypothesis.settings.get_profile("seeded"), max_examples=500)
-# tox.ini uses this profile where the same examples would otherwise run again on another Python version.
+# tox.ini uses this profile where the same examples would otherwise run again on the installed package.
 hypothesis.settings.register_profile("brief", hypothesis.settings.get_profile("seeded"), max_examples=10)
 hypothesis.settings.load_profile("seeded")
 
@@ -79,9 +75,7 @@ class LogBook(logging.Handler):
 
     def emit(self, record):
         self.secrets += secrets.found_in(self.format(record))
-        # Python 3.8 logs an error when an earlier test's hostname lookup ends after its event loop has closed.
-        is_late_job = record.name == "concurrent.futures" and "Event loop is closed" in self.format(record)
-        if record.levelno >= logging.WARNING and not is_late_job:
+        if record.levelno >= logging.WARNING:
             if self.keeps_stall_warnings or " are late; after " not in record.getMessage():
                 self.records.append(record)
 
@@ -108,8 +102,7 @@ class LogBook(logging.Handler):
 @pytest.fixture(autouse=True)
 def virtual_clock(request):
     """The test's virtual_time.VirtualClock, or None if it runs in real time."""
-    markers = {marker.name for marker in request.node.iter_markers()}
-    if request.module.__name__.split(".")[1] in VIRTUAL_TIME and not markers & {"kafka", "real_time"}:
+    if request.node.get_closest_marker("virtual_time"):
         with virtual_time.installed() as virtual:
             yield virtual
     else:
@@ -264,14 +257,13 @@ def provided_spans():
 
 @pytest.fixture
 def spans(provided_spans):
-    """A tests.support.spans.Spans: what OpenTelemetry records while this test runs (Python 3)."""
+    """A tests.support.spans.Spans: what OpenTelemetry records while this test runs."""
     with provided_spans.recorded():
         yield provided_spans
 
 
 def pytest_addoption(parser):
-    parser.addoption("--one-case", action="store_true", help="run one case per test, chosen by the Python version")
-    parser.addoption("--sample-size", type=int, default=TESTS_PER_FILE, help="the number of sampled tests per file")
+    parser.addoption("--mode", choices=modes.NAMES, help="run in this mode of Python; see tests/support/modes.py")
 
 
 @pytest.fixture
@@ -291,10 +283,16 @@ def pytest_configure(config):
     os.environ["TZ"] = "UTC0"
     if hasattr(time, "tzset"):  # not on Windows
         time.tzset()
-    if config.getoption("one_case", False):
-        config.pluginmanager.register(OneCasePerTest(sys.version_info.minor))
+    if mode := config.getoption("mode", None):
+        config.pluginmanager.register(modes.Mode(mode))
     if config.getoption("loadgroup", False):
         config.pluginmanager.register(scheduling.ServerGroups())
+
+
+def uses_virtual_clock(item):
+    markers = {marker.name for marker in item.iter_markers()}
+    area = item.module.__name__.removeprefix("tests.").split(".")[0]
+    return area in VIRTUAL_TIME and not markers & {"kafka", "real_time"}
 
 
 def uses_release_broker(item):
@@ -303,7 +301,7 @@ def uses_release_broker(item):
     return item.get_closest_marker("kafka") and strings & RELEASE_BROKERS
 
 
-def pytest_collection_modifyitems(config, items):
+def pytest_collection_modifyitems(items):
     for item in items:
         uses_servers = {"kafka", "three_brokers", "running_zookeeper"} & set(item.fixturenames)
         if uses_servers or item.nodeid.startswith("tests/kafka/"):
@@ -312,9 +310,11 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker(pytest.mark.slow)
         if "kiel_cluster" in item.fixturenames:
             item.add_marker(pytest.mark.embedded)
+        if uses_virtual_clock(item):
+            item.add_marker(pytest.mark.virtual_time)
         if uses_release_broker(item):
             item.add_marker(pytest.mark.release)
-    mark_sample(items, config.getoption("sample_size", TESTS_PER_FILE))
+    mark_sample(items)
 
 
 def pytest_collection():

@@ -16,11 +16,11 @@ jobs:
   check:
     name: make ${{ matrix.targets }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 30
     strategy:
       fail-fast: false
       matrix:
-        targets: [lint docs, test, test-installed, test-slow, test-pythons]
+        targets: [lint docs, test, test-installed, test-slow, test-modes]
     steps:
       - uses: actions/checkout@v7
         with:
