@@ -3,13 +3,9 @@
 import logging
 import re
 
-from kiel.exc import text_of
-
-# Characters that can start a line, move the cursor, or change colours or the text direction. Narrow builds of
-# Python 2.7 store valid characters as surrogates.
-_CONTROL_CHARACTERS = re.compile(
-    "[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff%s]" % (r"\ud800-\udfff")
-)
+# Characters that can start a line, move the cursor, or change colours or the text direction.
+# Lone surrogates are included, because UTF-8 cannot encode them.
+_CONTROL_CHARACTERS = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff\ud800-\udfff]")
 
 
 def plain(text: str) -> str:
@@ -20,7 +16,7 @@ def plain(text: str) -> str:
 class _Escaper(logging.Filter):
     def filter(self, record: logging.LogRecord) -> bool:
         try:
-            message = text_of(record.getMessage())
+            message = record.getMessage()
         except Exception:  # __str__ may raise anything. The handler fails in the same way, and reports it
             return True
         if _CONTROL_CHARACTERS.search(message):

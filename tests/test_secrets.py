@@ -3,7 +3,6 @@ import traceback
 from contextlib import closing
 
 import pytest
-import six
 
 import kiel
 from kiel import SingleConsumer, settings
@@ -31,7 +30,8 @@ REQUIRED = [
     (Plain, dict(username="u", password="p")),
     (Scram, dict(username="u", password="p")),
     (OAuthBearer, dict(token_provider=str)),
-] + [(kiel.Admin, dict(brokers="localhost"))] * six.PY3
+    (kiel.Admin, dict(brokers="localhost")),
+]
 
 
 def reprs_in(client):

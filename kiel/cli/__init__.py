@@ -2,8 +2,6 @@
 import os
 import sys
 
-import six
-
 from kiel import __version__, escaping
 from kiel.cli import doctor, error_rewriting, help_examples, options
 from kiel.cli.command_parser import CommandParser
@@ -16,8 +14,7 @@ def parser():
     """Build the parser. In its result, ``run`` is a function that takes that result and returns the exit status."""
     root = CommandParser(prog="kiel" if os.path.basename(sys.argv[0]) == "kiel" else "python -m kiel")
     root.add_argument("--version", action="version", version="kiel %s" % __version__)
-    commands = root.add_subparsers(metavar="COMMAND", dest="command")
-    commands.required = True
+    commands = root.add_subparsers(metavar="COMMAND", dest="command", required=True)
     for command in (doctor,) + COMMANDS:
         command.add_to(commands)
     help_examples.add_to(root)
@@ -38,7 +35,7 @@ def main(arguments=None):
         return 130
     except KielError as error:
         text = options.error_text(error, chosen) + _hint(error, chosen)
-        sys.stderr.write(six.ensure_str("kiel %s: %s\n" % (chosen.command, escaping.plain(text))))
+        sys.stderr.write("kiel %s: %s\n" % (chosen.command, escaping.plain(text)))
         return 1
 
 

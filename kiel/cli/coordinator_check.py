@@ -8,7 +8,7 @@ from tornado import gen
 from kiel import clock
 from kiel.cli import error_rewriting
 from kiel.connection import attempts
-from kiel.exc import AuthorizationError, BrokerError, KielError, text_of
+from kiel.exc import AuthorizationError, BrokerError, KielError
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GroupCoordinatorRequest
 from kiel.protocol.describe_configs import DescribeConfigsRequest, all_configs_request
@@ -57,7 +57,7 @@ def check(address: tuple[str, int], settings: Settings, broker_count: int) -> An
                 return {"ok": True, "broker": broker_id, "advice": UNCHECKED}
             shortage = yield _replica_shortage(connection)
     except KielError as error:
-        problem = error_rewriting.with_flags(text_of(error))
+        problem = error_rewriting.with_flags(str(error))
         finding = {"ok": False, "problem": problem, "advice": "Check the broker log."}
         if isinstance(error, AuthorizationError):
             finding.update(ok=None, advice=DENIED)

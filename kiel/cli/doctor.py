@@ -4,7 +4,6 @@ import json
 import logging
 import sys
 
-import six
 from tornado import gen, ioloop
 
 from kiel import escaping
@@ -52,7 +51,7 @@ def run(chosen):
 
 
 def _print(text):
-    sys.stdout.write(six.ensure_str(text))
+    sys.stdout.write(text)
     sys.stdout.flush()
 
 

@@ -16,7 +16,7 @@ from tornado import gen
 from kiel import clock, futures
 from kiel.cli import advice, error_rewriting
 from kiel.connection import attempts, handshake
-from kiel.exc import AuthenticationError, KielError, text_of
+from kiel.exc import AuthenticationError, KielError
 from kiel.protocol import releases
 from kiel.protocol.coordinator import GroupCoordinatorRequest
 from kiel.protocol.fetch import FetchRequest
@@ -98,7 +98,7 @@ def examine(host, port, settings):
         finding["apis"] = {name: list(attempt.versions[api.key]) for name, api in APIS if api.key in attempt.versions}
     if error is not None:
         stage = finding["stages"][-1]["stage"]
-        problem = getattr(error, "reason", None) or text_of(error)
+        problem = getattr(error, "reason", None) or str(error)
         finding["problem"] = error_rewriting.with_flags(problem)
         finding["advice"] = advice.on(stage, error, problem, host, settings)
         if stage == "metadata" and settings.sasl is None and not attempt.is_old:

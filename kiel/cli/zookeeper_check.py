@@ -5,7 +5,7 @@ from typing import Any
 from tornado import gen
 
 from kiel.cli import error_rewriting
-from kiel.exc import ZooKeeperError, text_of
+from kiel.exc import ZooKeeperError
 from kiel.zookeeper.group_inspector import AccessDenied, GroupInspector
 from kiel.zookeeper.validation import each_server
 
@@ -34,7 +34,7 @@ def _check_server(address: str, zk_options: dict[str, Any] | None, timeout_ms: f
         finding.update((yield _read_groups(inspector)))
     except ZooKeeperError as error:
         advice = DENIED if isinstance(error, AccessDenied) else UNREACHABLE
-        finding.update(ok=False, problem=error_rewriting.with_flags(text_of(error)), advice=advice)
+        finding.update(ok=False, problem=error_rewriting.with_flags(str(error)), advice=advice)
     yield inspector.stop()
     return finding
 

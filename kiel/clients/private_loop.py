@@ -2,9 +2,13 @@
 
 import asyncio
 import concurrent.futures
+import contextlib
 import threading
+from collections.abc import Callable
+from typing import Any
 
 from tornado import ioloop, netutil
+lazy from tornado.concurrent import Future
 
 try:
     from concurrent.futures import ThreadPoolExecutor
@@ -12,29 +16,9 @@ except RuntimeError:
     # An exit function is importing kiel, so kiel's own will not run.
     ThreadPoolExecutor = object  # type: ignore[assignment,misc]
 
-from collections.abc import Callable
-from typing import Any
-
-lazy from tornado.concurrent import Future
-
 
 def run(start: Callable[[], Future[Any]]) -> None:
     """Block until the Future that `start` returns has ended, and raise its error. No loop may run in this thread."""
-    _run_with_asyncio(start)
-
-
-def run_in_thread(start: Callable[[], Future[Any]]) -> None:
-    """Like `run`, for a caller whose own event loop is running. That loop is blocked meanwhile."""
-    _Executor().submit(run, start).result()
-
-
-def restore_dns() -> None:
-    """Replace Tornado's ThreadedResolver, whose thread pool Python 3 stops before it calls the exit functions."""
-    if issubclass(netutil.Resolver.configured_class(), netutil.ThreadedResolver):
-        netutil.Resolver.configure(None)
-
-
-def _run_with_asyncio(start: Callable[[], Future[Any]]) -> None:
     # Unlike Windows' default event loop, this one polls sockets without a thread.
     loop = asyncio.SelectorEventLoop()
     io_loops: list[ioloop.IOLoop] = []
@@ -55,6 +39,18 @@ def _run_with_asyncio(start: Callable[[], Future[Any]]) -> None:
     started[0].result()
 
 
+def run_in_thread(start: Callable[[], Future[Any]]) -> None:
+    """Like `run`, for a caller whose own event loop is running. That loop is blocked meanwhile."""
+    _Executor().submit(run, start).result()
+
+
+def restore_dns() -> None:
+    """Replace Tornado's ThreadedResolver, whose thread pool Python stops before it calls the exit functions."""
+    # The class is deprecated, and a later Tornado may not have it.
+    if issubclass(netutil.Resolver.configured_class(), vars(netutil).get("ThreadedResolver", ())):
+        netutil.Resolver.configure(None)
+
+
 class _Executor(ThreadPoolExecutor):
     """Makes each call, such as a DNS lookup, in a new daemon thread. Python stops the base class's threads at exit."""
 
@@ -72,9 +68,11 @@ class _Executor(ThreadPoolExecutor):
                     future.set_exception(error)
 
         thread = threading.Thread(target=call, name="kiel-exit-flush")
-        thread.daemon = True
+        # A subinterpreter allows no daemon thread, so its end waits for the call.
+        with contextlib.suppress(RuntimeError):
+            thread.daemon = True
         try:
             thread.start()
-        except RuntimeError:  # Some Python versions start no thread at exit.
+        except RuntimeError:  # The process has reached its thread limit, or Python is finalizing.
             call()
         return future

@@ -14,7 +14,7 @@ lazy from tornado.concurrent import Future
 from kiel import clock, escaping, futures
 from kiel.cluster.silence_monitor import SilenceMonitor
 from kiel.connection.attempts import Attempts
-from kiel.exc import AuthenticationError, BrokerConnectionError, KielError, NoBrokersError, text_of
+from kiel.exc import AuthenticationError, BrokerConnectionError, KielError, NoBrokersError
 from kiel.log_once import LogOnce
 lazy from kiel.connection import Connection, Settings
 
@@ -126,7 +126,7 @@ class ConnectionPool:
             if future.done():
                 return future
             self._opening[key] = future
-            future.add_done_callback(lambda _: self._opened(key))
+            future.add_done_callback(lambda _: self._opening.pop(key))
         return self._opening[key]
 
     def is_opening(self, broker_id: int, lane: Lane = None) -> bool:
@@ -175,10 +175,6 @@ class ConnectionPool:
                 return
             yield self._sleep(IDLE_CHECK_SECONDS)
         opened.close()
-
-    def _opened(self, key: tuple[int, Lane]) -> None:
-        # Nothing is returned: Tornado 5 would wait for a Future that a callback returns, and log its error.
-        del self._opening[key]
 
     @gen.coroutine
     def _open(self, broker_id: int, lane: Lane) -> Any:
@@ -367,7 +363,7 @@ def no_brokers(failures: list[tuple[str | None, KielError]]) -> tuple[KielError,
 def _reason(label: str | None, error: KielError) -> str:
     """Describe one broker's failure. `label` may be None if the error already names the broker."""
     named = label is None or isinstance(error, BrokerConnectionError)
-    return text_of(error) if named else "%s: %s" % (label, text_of(error))
+    return str(error) if named else "%s: %s" % (label, str(error))
 
 
 class BrokerRotation:

@@ -63,7 +63,6 @@ class LookupQueue:
                     futures.resolve(lookup, None)
 
     def _take_in_flight(self) -> list[Future[None]]:
-        # On Python 2.7, resolving a Future may run a callback that adds the topic again.
         lookups = list(self._in_flight.values())
         self._in_flight = {}
         return lookups

@@ -4,7 +4,6 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-import six
 from tornado import gen
 lazy from tornado.iostream import IOStream
 
@@ -57,7 +56,7 @@ def open_tunnel(stream: IOStream, proxy: Proxy, host: str, port: int) -> Any:
 def _ascii_host(host: str) -> str:
     """A broker chooses its advertised name, which must not be able to alter the request to the proxy."""
     try:
-        encoded = six.ensure_str(six.ensure_text(host).encode("idna"))
+        encoded = host.encode("idna").decode("ascii")
     except UnicodeError:
         encoded = ""
     if not _HOST.match(encoded):

@@ -9,7 +9,7 @@ lazy from tornado.ioloop import IOLoop
 from kiel import clock, constants
 lazy from kiel.protocol.schema import Request, Response
 
-type OnTimeout = Callable[["PendingRequest"], None]
+type OnTimeout = Callable[[PendingRequest], None]
 
 # Caps the broker's throttle time, in seconds, so that no request waits indefinitely.
 MAX_THROTTLE_SECONDS = 300.0

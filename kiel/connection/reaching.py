@@ -6,7 +6,6 @@ from tornado import gen, tcpclient
 
 from kiel import clock, escaping, futures
 from kiel.connection.stream import BrokerStream
-from kiel.sockets import tcp_socket
 
 log = escaping.logger(__name__)
 
@@ -71,7 +70,7 @@ def _connect(address, seconds, abandoned):
     if abandoned.done():
         return (address, IOError("the connection was closed"))
     try:
-        stream = BrokerStream(tcp_socket(family))
+        stream = BrokerStream(socket.socket(family))
         set_options(stream.socket)
         connecting = stream.connect(where)
         abandoned.add_done_callback(lambda _: connecting.done() or stream.close())

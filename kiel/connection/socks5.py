@@ -1,18 +1,13 @@
-"""The client side of SOCKS5's CONNECT command (RFC 1928), with user and password (RFC 1929).
-
-It is written here because no maintained non-blocking SOCKS library supports Python 2.7.
-"""
+"""The client side of SOCKS5's CONNECT command (RFC 1928), with user and password (RFC 1929)."""
 
 import socket
 import struct
 from typing import Any
 
 from tornado import gen
-from tornado.iostream import StreamClosedError
-lazy from tornado.iostream import IOStream
+from tornado.iostream import IOStream, StreamClosedError
 
-from kiel.http_proxy import CHECK_CREDENTIALS, ProxyError
-lazy from kiel.http_proxy import Proxy
+from kiel.http_proxy import CHECK_CREDENTIALS, Proxy, ProxyError
 
 # The longest user, password or host name
 MAX_FIELD_BYTES = 255

@@ -7,7 +7,6 @@ another iteration, so IOStream receives only the bytes that the socket does not 
 """
 
 import copy
-import errno
 import ssl
 import sys
 from collections.abc import Callable
@@ -18,7 +17,6 @@ from tornado import ioloop, iostream
 
 from kiel import clock
 from kiel.protocol import records
-from kiel.tls_handshake import TLSStream
 lazy from kiel.protocol.conversation import Conversation
 
 # A frame between these sizes gets its own buffer, which avoids copying it. A larger frame is not allocated before its
@@ -35,8 +33,7 @@ MAX_READ_BYTES = 1024 * 1024
 if records.implementation == "compiled":
     records.Blank(2 * MAX_BUFFERED_BYTES)
 
-_WOULD_BLOCK = (errno.EAGAIN, errno.EWOULDBLOCK, errno.EINTR)
-_TLS_WOULD_BLOCK = (ssl.SSL_ERROR_WANT_READ, ssl.SSL_ERROR_WANT_WRITE)
+_WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 # A shorter TLS record usually ends a response, so another read would find nothing.
 _BULK_BYTES = 4096
@@ -153,7 +150,7 @@ class BrokerStream(iostream.IOStream):
                 limit = self._max_write_bytes
                 sent = self._write_socket(data[:limit] if len(data) > limit else data)
             except OSError as error:
-                if not _would_block(error):
+                if not isinstance(error, _WOULD_BLOCK):
                     # The original's traceback references `data`, which would lock IOStream's write buffer.
                     self._write_error = copy.copy(error)
                     self._schedule_receive()
@@ -172,7 +169,7 @@ class BrokerStream(iostream.IOStream):
         try:
             count = self._read_into(self._receive_buffer.get_buffer())
         except OSError as error:
-            if not _would_block(error):
+            if not isinstance(error, _WOULD_BLOCK):
                 self._close_with(error)
                 return
             count = None
@@ -207,7 +204,7 @@ class BrokerStream(iostream.IOStream):
             on_close(error)
 
 
-class TLSBrokerStream(BrokerStream, TLSStream):
+class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
     """A TLS stream. Call `start_reading` after ``wait_for_handshake``."""
 
     # OpenSSL fails if the retry of a blocked write is shorter, and reports no progress until a write is complete.
@@ -235,19 +232,6 @@ class TLSBrokerStream(BrokerStream, TLSStream):
             raise
         return stream
 
-    def get_fd_error(self) -> Exception | None:
-        """Prefer an unread TLS alert to the reset that followed it.
-
-        TLS 1.3 rejects a client certificate after the handshake. On Python 2.7, the event loop can report the reset
-        before `start_reading` is called.
-        """
-        if self._on_close is None:
-            try:
-                iostream.SSLIOStream.read_from_fd(self, bytearray(1))
-            except OSError as error:
-                return error
-        return super().get_fd_error()
-
     def _read_into(self, buffer: memoryview) -> int | None:
         """OpenSSL returns one TLS record per call. Read on, so that each does not cost an event-loop iteration."""
         if self._is_at_end:
@@ -264,7 +248,7 @@ class TLSBrokerStream(BrokerStream, TLSStream):
                 total += count or 0
             self._is_at_end = count == 0
         except OSError as error:
-            if not _would_block(error):
+            if not isinstance(error, _WOULD_BLOCK):
                 self._is_at_end = True
                 self._read_error = error
         return total
@@ -280,7 +264,3 @@ def detach(stream: iostream.IOStream) -> socket.socket:
     duplicate: socket.socket = stream.socket.dup()
     stream.close()
     return duplicate
-
-
-def _would_block(error: EnvironmentError) -> bool:
-    return error.errno in (_TLS_WOULD_BLOCK if isinstance(error, ssl.SSLError) else _WOULD_BLOCK)

@@ -6,7 +6,7 @@ from kiel.certificates.contexts import OPTIONS, context, current
 
 __all__ = ["HUNG_UP", "NOT_TLS", "OPTIONS", "context", "current", "explain"]
 
-# OpenSSL's numbers for what is wrong with a certificate, which Python 2.7 doesn't tell
+# OpenSSL's numbers for what is wrong with a certificate
 _EXPIRED = (9, 10)
 _FOR_ANOTHER_HOST = (62, 64)
 
@@ -32,15 +32,13 @@ def explain(error, host, is_secured=False):
     text, code = str(error), getattr(error, "verify_code", None)
     # Python omits the name of a reason that is newer than its own table, but always includes OpenSSL's description.
     names = text.upper().replace(" ", "_")
-    if code in _FOR_ANOTHER_HOST or (isinstance(error, ssl.CertificateError) and code is None):
+    if code in _FOR_ANOTHER_HOST:
         name = settings.tls_server_name(host)
         return "its certificate is not valid for %s; use a hostname that it lists, or reissue it" % name, True
     if code in _EXPIRED:
         return "its certificate is outside its validity period (%s); renew it" % error.verify_message, True
     if code:
         return _UNTRUSTED % error.verify_message, True
-    if "CERTIFICATE_VERIFY_FAILED" in names:
-        return _UNTRUSTED % "or has expired", True
     if is_secured and any(name in names for name in _GARBLED):
         return _REFUSED % "unreadable alert", True
     if any(name in names for name in _NOT_TLS):

@@ -15,7 +15,7 @@ _REGION_IN_HOST = re.compile(r"\.kafka(?:-serverless)?\.([a-z0-9-]+)\.amazonaws\
 
 
 class MskIam(OAuthBearer):
-    """IAM authentication for Amazon MSK. Requires Python 3 and the package ``aws-msk-iam-sasl-signer-python``.
+    """IAM authentication for Amazon MSK. Requires the package ``aws-msk-iam-sasl-signer-python``.
 
     By default it uses AWS's credential chain. The signer runs in a thread, because it may fetch credentials.
 

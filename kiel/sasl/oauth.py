@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from tornado import gen
 
 from kiel import callback_errors, futures, settings
-from kiel.exc import AuthenticationError, ConfigurationError, text_of
+from kiel.exc import AuthenticationError, ConfigurationError
 from kiel.sasl.mechanism import LeasedToken, Mechanism
 from kiel.sasl.token_provider import TokenLease, describe_proxy
 from kiel.sasl.token_sources import TOKEN_SYNTAX, TokenError
@@ -84,12 +84,12 @@ class OAuthBearer(Mechanism):
             if not isinstance(token, str):
                 token = yield token
         except TokenError as error:
-            raise AuthenticationError(host, text_of(error), error.permanent) from error
+            raise AuthenticationError(host, str(error), error.permanent) from error
         except gen.BadYieldError:
             # Its message would show what may be a token. It is none that can be used.
             pass
         except Exception as error:
-            reason = "the token provider failed: %s: %s" % (type(error).__name__, text_of(error))
+            reason = "the token provider failed: %s: %s" % (type(error).__name__, error)
             raise AuthenticationError(host, reason, permanent=False) from error
         if not isinstance(token, str):
             raise AuthenticationError(host, "the token provider returned %s, not a string" % type(token).__name__)
@@ -126,7 +126,7 @@ def _reason(refusal):
     text = refusal.decode("utf-8", "replace")
     try:
         told = json.loads(text)
-    except (ValueError, RuntimeError):  # no JSON, or nested too deep
+    except (ValueError, RecursionError):  # no JSON, or nested too deep
         told = None
     if isinstance(told, dict) and told.get("status"):
         parts = ["%s: %s" % (name, told[name]) for name in ("scope", "openid-configuration") if told.get(name)]

@@ -1,8 +1,6 @@
 """PLAIN (RFC 4616): name and password as they are, so only TLS keeps them from others on the way."""
 from typing import TYPE_CHECKING
 
-import six
-
 from kiel import settings
 from kiel.sasl.mechanism import Mechanism
 
@@ -26,4 +24,4 @@ class Plain(Mechanism):
 
     def exchange(self, host):
         # type: (str) -> Exchange
-        yield b"\0".join([b"", six.ensure_binary(self.username), six.ensure_binary(self._password)])
+        yield b"\0".join([b"", self.username.encode(), self._password.encode()])

@@ -8,7 +8,6 @@ import os
 import re
 from typing import TYPE_CHECKING
 
-import six
 from tornado import gen, ioloop
 
 from kiel import settings
@@ -55,7 +54,7 @@ class Scram(Mechanism):
         self._password = settings.secret("password", password)
         self._hash = HASHES[self.name]
         self._salted = None, None
-        typed = six.ensure_text(username), six.ensure_text(password)
+        typed = username, password
         prepared = tuple(prepare(text) or text for text in typed)
         if prepared != typed:
             self.otherwise = Scram(prepared[0], prepared[1], mechanism)
@@ -66,7 +65,7 @@ class Scram(Mechanism):
 
     def exchange_with(self, host, nonce):
         """As exchange(), with a `nonce` (printable bytes without a comma) that was never used before."""
-        name = six.ensure_binary(self.username).replace(b"=", b"=3D").replace(b",", b"=2C")
+        name = self.username.encode().replace(b"=", b"=3D").replace(b",", b"=2C")
         first = b"n=%s,r=%s" % (name, nonce)
         answer = yield _HEADER + first
         challenge = _read_challenge(host, answer, nonce)
@@ -82,7 +81,7 @@ class Scram(Mechanism):
         known, salted = self._salted
         if known != (salt, iterations):
             salted = yield ioloop.IOLoop.current().run_in_executor(
-                None, hashlib.pbkdf2_hmac, self._hash().name, six.ensure_binary(self._password), salt, iterations
+                None, hashlib.pbkdf2_hmac, self._hash().name, self._password.encode(), salt, iterations
             )
             self._salted = (salt, iterations), salted
         return salted
@@ -97,7 +96,7 @@ def proof(hash, salted, said):
     """What proves that a client has the salted password; `said` are the messages of the exchange, as both sign them."""
     key = hmac.new(salted, b"Client Key", hash).digest()
     mask = hmac.new(hash(key).digest(), said, hash).digest()
-    return bytes(bytearray(one ^ other for one, other in zip(bytearray(key), bytearray(mask))))
+    return bytes(one ^ other for one, other in zip(key, mask))
 
 
 def signature(hash, salted, said):
@@ -120,7 +119,7 @@ def _read_challenge(host, answer, nonce):
         )
     try:
         salt = base64.b64decode(found.group("salt"))
-    except (binascii.Error, TypeError):
+    except binascii.Error:
         raise AuthenticationError(host, "the broker's SCRAM salt is not valid base64") from None
     return _Challenge(found.group("nonce"), salt, iterations)
 

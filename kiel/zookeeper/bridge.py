@@ -53,7 +53,7 @@ class _Watch(collections.namedtuple("_Watch", ("tell", "watch"))):
         self.tell(self.watch)
 
 
-class Response(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
+class Response(Future):  # type: ignore[type-arg]
     """The Future of a request. ``received_at`` is when kazoo's thread got the response, however busy the event loop."""
 
     received_at = float("inf")
@@ -188,7 +188,7 @@ class Bridge(object):
         self._has_ended = True
         try:
             return self._do(self._stop_client)
-        except RuntimeError:  # Early releases of Python 3.12 start no thread at exit.
+        except RuntimeError:  # The process has reached its thread limit, or Python is finalizing.
             self._close_session(BLOCKING_STOP_SECONDS, is_requested=False)
             self.leave_nobody_waiting()
             return futures.resolved(None)
@@ -196,7 +196,7 @@ class Bridge(object):
     def stop_before_exit(self, seconds):
         """Close a connected session, and block until it has ended, for at most `seconds`.
 
-        kazoo's stop() has no timeout, and Python 3.12 cannot start a thread for it at exit.
+        kazoo's stop() has no timeout.
         """
         self._close_session(seconds, is_requested=self._has_ended)
 
@@ -210,9 +210,7 @@ class Bridge(object):
             return
         self._has_ended = True
         client._call(CloseInstance, client.handler.async_result())  # noqa: SLF001
-        if disconnected.wait(seconds) and client.client_state == KeeperState.CLOSED:
-            # Python 2.7 prints tracebacks for threads that still run during its shutdown.
-            self._stop_client()
+        disconnected.wait(seconds)
 
     def _do(self, *steps):
         """kazoo waits in these, so that they need a thread, which is there for nothing else."""
@@ -286,7 +284,7 @@ def _first_error(results):
     return (causes or errors or [None])[0]
 
 
-class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]  # generic at run time from Python 3.11
+class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]
     """The logger of one KazooClient, which extracts from its messages the facts that kazoo's API does not expose.
 
     It runs on kazoo's threads, so an unexpected message must not raise.
@@ -326,11 +324,6 @@ class KazooLogParser(logging.LoggerAdapter):  # type: ignore[type-arg]  # generi
         is_new = message not in self._startup_errors
         self._startup_errors |= {message}
         return is_new
-
-    def warning(self, text, *arguments, **options):  # type: ignore[override]
-        # type: (object, *Any, **Any) -> None
-        """Python 2.7's LoggerAdapter would bypass ``log``."""
-        self.log(logging.WARNING, text, *arguments, **options)
 
 
 def _format(template, arguments):

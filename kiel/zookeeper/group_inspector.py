@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kazoo.client import KazooState
-from kazoo.exceptions import KazooException, NoAuthError, NoNodeError
+from kazoo.exceptions import KazooException, NoAuthError, NoNodeError, SessionClosedRequireSaslError
 from tornado import gen
 lazy from tornado.concurrent import Future
 
@@ -21,9 +21,6 @@ SESSION_SECONDS = 10.0
 
 # How often to check for a refused connection while connecting.
 POLL_SECONDS = 0.1
-
-# The error code of a server with enforce.auth.enabled. Older kazoo versions have no class for it.
-AUTHENTICATION_REQUIRED = -124
 
 
 class AccessDenied(ZooKeeperError):
@@ -144,7 +141,8 @@ class GroupInspector:
         except NoNodeError:
             raise
         except (KazooException, gen.TimeoutError) as error:
-            if getattr(error, "code", None) in (NoAuthError.code, AUTHENTICATION_REQUIRED):
+            # A server with enforce.auth.enabled sends the second error.
+            if isinstance(error, (NoAuthError, SessionClosedRequireSaslError)):
                 text = "ZooKeeper at %s: access to %s is denied; check auth_data in zk_options"
                 raise AccessDenied(text % (self._hosts, path))
             raise ZooKeeperError("ZooKeeper at %s: could not read %s: %r" % (self._hosts, path, error))

@@ -15,7 +15,7 @@ from kiel.zookeeper.session import IN_DOUBT
 from kiel.zookeeper.transitions import HELD, TRANSITIONS
 lazy from kiel.type_aliases import TP
 
-type Actions = list["Claim" | "Adopt" | "Revoke" | "Release" | "Lose"]
+type Actions = list[Claim | Adopt | Revoke | Release | Lose]
 
 # An unanswered claim is retried after this time, or at the next ``update``.
 RETRY_SECONDS = 1.0

@@ -6,11 +6,6 @@ from kazoo.security import CREATOR_ALL_ACL, READ_ACL_UNSAFE
 
 from kiel.zookeeper.validation import invalid_options
 
-_NO_HOST_NAME_CHECK = (
-    "kazoo cannot verify ZooKeeper's host name on Python 2.7, so any certificate from a trusted CA would be accepted. "
-    'Use Python 3, or add "check_hostname": False to zk_options to accept that'
-)
-
 
 def kazoo_options(zk_options: Any) -> dict[str, Any]:
     """Return the arguments for KazooClient, or raise ConfigurationError."""

@@ -6,11 +6,10 @@ import subprocess
 import sys
 
 import pytest
-import six
 
-from kiel import Admin, cli, connection
+from kiel import cli, connection
 from kiel.cli import advice, options
-from kiel.exc import AuthenticationError, UsageError
+from kiel.exc import AuthenticationError
 from kiel.sasl import OAuthBearer, Scram
 from tests.support import scripted, virtual_time
 from tests.support.accounts import Accounts
@@ -355,11 +354,3 @@ def test_a_password_is_asked_for_only_on_a_terminal(monkeypatch, capsys):
     monkeypatch.delenv(options.PASSWORD)
     assert cli.main(["doctor", "--brokers", "a", "--sasl-mechanism", "PLAIN", "--username", "clerk"]) == 1
     assert "set the environment variable KIEL_PASSWORD" in capsys.readouterr()[1]
-
-
-@pytest.mark.skipif(six.PY3, reason="they are there")
-def test_the_other_commands_say_what_they_need(capsys):
-    assert cli.main(["--tls", "topics", "list", "--json"]) == 1
-    assert capsys.readouterr().err == "kiel topics: this command requires Python 3.8 or later\n"
-    with pytest.raises(UsageError):
-        Admin("localhost")

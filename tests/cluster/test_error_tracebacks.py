@@ -2,8 +2,6 @@
 
 import traceback
 
-import pytest
-import six
 from tornado import gen
 
 from kiel.protocol.heartbeat import HeartbeatRequest
@@ -11,8 +9,6 @@ from tests.cluster.test_cluster import started
 from tests.support.loop import on_loop
 from tests.support.scripted import Never, ScriptedBroker
 from tests.support.waiting import failure
-
-pytestmark = pytest.mark.skipif(six.PY2, reason="exceptions have no __traceback__")
 
 
 @gen.coroutine

@@ -1,7 +1,6 @@
 """An old broker's "unknown topic" means "no committed offset" only if that broker knows the topics."""
 
 import pytest
-import six
 from tornado import gen
 from tornado.concurrent import Future
 
@@ -63,7 +62,6 @@ def test_original_request_waits_for_a_starting_broker():
         yield consumer.close()
 
 
-@pytest.mark.skipif(six.PY2, reason="Admin requires Python 3")
 @on_loop()
 def test_admin_waits_for_a_coordinator_that_restarts_after_the_lookup():
     with cluster_with_commit(KAFKA_0_10) as kafka:

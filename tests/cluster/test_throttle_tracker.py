@@ -1,7 +1,6 @@
 """Quota throttling appears in the log, a consumer's health() and the metrics."""
 
 import pytest
-import six
 from tornado import gen
 
 import kiel
@@ -30,7 +29,6 @@ def test_sustained_throttling_is_reported_once_until_it_ends(logbook):
         yield producer.close()
 
 
-@pytest.mark.skipif(six.PY2, reason="kiel.web requires Python 3")
 @on_loop(timeout=200)
 def test_throttled_consumer_exports_the_time_and_passes_its_probes(logbook):
     from kiel.web import check_health, prometheus_text

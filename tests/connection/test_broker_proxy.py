@@ -5,7 +5,6 @@ import io
 import re
 
 import pytest
-import six
 from hypothesis import given
 from hypothesis import strategies as st
 from tornado import gen, iostream, netutil, tcpserver
@@ -251,7 +250,6 @@ def test_interim_responses_hide_no_refusal_and_are_limited(statuses):
         handshake("http://proxy:1", replies + SUCCESS["http"])
 
 
-@pytest.mark.skipif(six.PY2, reason="these classes require Python 3")
 def test_stored_settings_do_not_show_the_password(refusing_address):
     from kiel.web import TopicStream
 

@@ -5,6 +5,7 @@ import socket
 import struct
 import threading
 import time
+import tracemalloc
 
 import pytest
 from tornado import gen, tcpclient
@@ -383,7 +384,6 @@ def test_a_request_that_cant_be_written_fails_alone():
 
 @on_loop()
 def test_a_frame_that_is_only_announced_takes_no_memory():
-    tracemalloc = pytest.importorskip("tracemalloc", reason="Python 2 can't trace allocations")
     with ScriptedBroker() as broker:
         opened = yield connect(broker)
         broker.on("metadata", [Frame(struct.pack(">i", 90 * 1024 * 1024) + b"x" * 100)])

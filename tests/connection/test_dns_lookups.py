@@ -67,7 +67,7 @@ def test_client_connects_while_the_lookup_of_another_hangs(lookup, logbook):
 def test_threaded_resolver_keeps_the_default_executor_free(threaded_resolver, lookup, logbook):
     loop = ioloop.IOLoop.current()
     with ThreadPoolExecutor(1) as executor:
-        getattr(loop, "asyncio_loop", loop).set_default_executor(executor)
+        loop.asyncio_loop.set_default_executor(executor)
         loop.set_default_executor(executor)
         producer = Producer("kafka.test")
         failing = failure(producer.connect())

@@ -1,6 +1,5 @@
 """Authentication on a connection: both ways to tell tokens, what refusals say, and renewal before a session ends."""
 import pytest
-import six
 from tornado import gen
 from tornado.concurrent import Future
 
@@ -156,7 +155,7 @@ def failing():
 
 @pytest.mark.parametrize("token, permanent, hint", [
     (failing, False, "ValueError: the issuer is away"), (lambda: Future(), False, "timed out"),
-    (lambda: gen.maybe_future(u"text"), True, "bytes"), (lambda: six.ensure_text(PASSWORD), True, "bytes"),
+    (lambda: gen.maybe_future(u"text"), True, "bytes"), (lambda: PASSWORD, True, "bytes"),
 ])  # fmt: skip
 @on_loop()
 def test_a_mechanism_without_a_token(token, permanent, hint):

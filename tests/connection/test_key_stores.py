@@ -8,7 +8,7 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel import futures, properties
+from kiel import properties
 from kiel.connection import tls
 from tests.support import needs
 from tests.support.certificates import STORE_PASSWORD, Authority, keytool, server_context
@@ -86,23 +86,6 @@ def test_replaced_store_is_reloaded(stores, tmpdir):
     original = tls.context("ssl_options", dict(stores.options, ca_certs=path))
     shutil.copy(stores.trust, path)
     assert len((yield tls.current(original)).get_ca_certs()) == 2
-
-
-@pytest.mark.skipif(sys.version_info >= (3,), reason="only Python 2.7 has a global import lock")
-@on_loop()
-def test_store_is_reloaded_while_ioloop_runs_in_an_import(stores, tmpdir):
-    import imp
-
-    path = str(tmpdir.join("trust"))
-    shutil.copy(stores.authority.path, path)
-    original = tls.context("ssl_options", dict(stores.options, ca_certs=path))
-    shutil.copy(stores.trust, path)
-    imp.acquire_lock()
-    try:
-        renewed = yield futures.within(30, tls.current(original))
-    finally:
-        imp.release_lock()
-    assert len(renewed.get_ca_certs()) == 2
 
 
 def test_missing_key_store_password_is_requested_once(stores):

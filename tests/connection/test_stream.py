@@ -19,7 +19,7 @@ from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedBroker
 from tests.support.waiting import failure, until
 
-LARGE = bytes(bytearray(range(256))) * 40000
+LARGE = bytes(range(256)) * 40000
 POLLRDHUP = getattr(select, "POLLRDHUP", select.POLLIN)
 both_transports = pytest.mark.parametrize("use_tls", [False, True], ids=["plaintext", "tls"])
 
@@ -62,7 +62,7 @@ class Pair:
         return self._buffer
 
     def buffer_updated(self, count):
-        return bytes(bytearray(self._buffer[:count]))
+        return bytes(self._buffer[:count])
 
     def reset(self):
         self.peer.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -222,4 +222,4 @@ def test_tls_records_are_read_together_and_delivered_before_close_or_error(endin
 def test_reset_before_the_tls_handshake_fails_immediately(authority):
     with Pair() as pair:
         pair.reset()
-        assert isinstance((yield failure(pair.start(authority))), EnvironmentError)
+        assert isinstance((yield failure(pair.start(authority))), OSError)

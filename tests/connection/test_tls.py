@@ -3,7 +3,6 @@ import os
 import ssl
 
 import pytest
-import six
 from tornado import gen
 
 from kiel import connection, futures
@@ -18,9 +17,6 @@ from tests.support.loop import on_loop
 from tests.support.scripted import Frame, HangUp, Late, Never, ScriptedBroker
 from tests.support.secrets import PASSWORD
 from tests.support.waiting import failure, until
-
-# Python 2.7 neither knows addresses in certificates, nor tells what is wrong with one.
-needs_python_3 = pytest.mark.skipif(six.PY2, reason="Python 2.7's ssl module can't")
 
 
 @pytest.fixture(scope="module")
@@ -83,14 +79,9 @@ def test_closing_at_any_time(authority, logbook):
             ended.add("opened" if opening.exception() is None else getattr(opening.exception(), "stage", opening))
             rounds += 1
         yield until(lambda: broker.open_connections == 0)
-        # Python 2.7's broker takes it for a fault when a client goes.
-        del broker.faults[:]
-    # With OpenSSL 1.1, its Tornado also logs that as error 0.
-    logbook.records = [each for each in logbook.records if "[Errno 0]" not in logbook.format(each)]
     assert ended == {"closed", "opened"}
 
 
-@needs_python_3
 @on_loop()
 def test_an_address_can_be_in_a_certificate_too(authority):
     with secured(authority.issue("server")) as broker:
@@ -153,14 +144,14 @@ def test_a_broker_that_wants_to_see_a_certificate(authority, logbook):
 
 
 @pytest.mark.parametrize("convert", [
-    lambda text: text, six.ensure_binary, lambda text: text.replace("\n", "\\n"), lambda text: text.replace("\n", ""),
+    lambda text: text, str.encode, lambda text: text.replace("\n", "\\n"), lambda text: text.replace("\n", ""),
 ], ids=["text", "bytes", "escaped", "one line"])  # fmt: skip
 @pytest.mark.parametrize("in_memory", [True, False])
 @on_loop()
 def test_pem_text_with_encrypted_key(authority, convert, in_memory, monkeypatch):
     if not in_memory:
         monkeypatch.delattr(os, "memfd_create", raising=False)
-    with open(authority.path) as ca, open(authority.issue("client", password=six.b(PASSWORD))) as client:
+    with open(authority.path) as ca, open(authority.issue("client", password=PASSWORD.encode())) as client:
         key, marker, certificate = client.read().partition("-----BEGIN CERT")
         options = {"ca_certs": convert(ca.read()), "certfile": convert(marker + certificate), "keyfile": convert(key)}
     with secured(authority.issue("server"), clients=authority) as broker:
@@ -186,7 +177,7 @@ def test_utf16_pem(authority, tmpdir, as_path):
 def test_temporary_key_file_is_private_closed_and_removed(authority, tmpdir, monkeypatch):
     monkeypatch.delattr(os, "memfd_create", raising=False)
     monkeypatch.setattr("tempfile.tempdir", str(tmpdir))
-    with open(authority.issue("client", password=six.b(PASSWORD))) as client:
+    with open(authority.issue("client", password=PASSWORD.encode())) as client:
         options = {"certfile": client.read()}
     seen = []
 
@@ -207,7 +198,7 @@ def test_temporary_key_file_is_private_closed_and_removed(authority, tmpdir, mon
 def test_new_connection_uses_renewed_files(tmpdir, logbook):
     old = Authority(str(tmpdir))
     passwords = [PASSWORD]
-    options = {"ca_certs": old.path, "certfile": old.issue("client", password=six.b(PASSWORD))}
+    options = {"ca_certs": old.path, "certfile": old.issue("client", password=PASSWORD.encode())}
     context = tls.context("ssl_options", options, passwords.pop)
     tmpdir.join("client.pem").write("half written")
     with secured(old.issue("server"), clients=old) as broker:
@@ -215,7 +206,7 @@ def test_new_connection_uses_renewed_files(tmpdir, logbook):
             (yield connect(broker, context)).close()
     assert len(logbook.expect("cannot reload the TLS certificates")) == 1
     new = Authority(str(tmpdir))
-    new.issue("client", password=six.b(PASSWORD))
+    new.issue("client", password=PASSWORD.encode())
     with secured(new.issue("server"), clients=new) as broker:
         (yield connect(broker, context)).close()
 

@@ -17,8 +17,6 @@ HOSTS = ("localhost", "127.0.0.1")
 DAY, EPOCH = datetime.timedelta(days=1), datetime.datetime(1970, 1, 1)
 # Of the files that Java reads: it takes none without.
 STORE_PASSWORD = "store-password"
-# The ssl module defines this option of OpenSSL 3 only from Python 3.10.
-OP_IGNORE_UNEXPECTED_EOF = 0x80
 
 
 class Authority(object):
@@ -97,10 +95,7 @@ def server_context(path, clients=None):
 
     It wants clients to show one by the Authority `clients`, if that isn't None.
     """
-    made = ssl.SSLContext(getattr(ssl, "PROTOCOL_TLS_SERVER", ssl.PROTOCOL_SSLv23))
-    if ssl.OPENSSL_VERSION_INFO >= (3,):
-        # Clients disconnect without a close_notify alert. On Python 2.7, a Tornado server would log that as an error.
-        made.options |= OP_IGNORE_UNEXPECTED_EOF
+    made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     made.load_cert_chain(path)
     if clients is not None:
         made.verify_mode = ssl.CERT_REQUIRED
@@ -109,7 +104,7 @@ def server_context(path, clients=None):
 
 
 def _name(text):
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, str(text))])
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
 
 def _host(text):

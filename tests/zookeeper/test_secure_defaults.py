@@ -3,7 +3,6 @@
 import logging
 
 import pytest
-import six
 from kazoo.exceptions import NoAuthError
 from kazoo.protocol.serialization import SASL
 from kazoo.security import OPEN_ACL_UNSAFE
@@ -21,8 +20,6 @@ from tests.support.waiting import failure, until
 from tests.zookeeper.test_allocator import T0, joined, plain_client, shared, stop, taken_by
 
 CREDENTIALS = {"auth_data": [("digest", "billing:" + PASSWORD)]}
-
-python3 = pytest.mark.skipif(six.PY2, reason="kazoo cannot verify host names on Python 2.7")
 
 
 @pytest.fixture
@@ -95,14 +92,12 @@ def join_through_tls(embedded_zookeeper, tmpdir, certified_host, timeout_ms=3000
         relay.close()
 
 
-@python3
 @pytest.mark.real_time
 @on_loop()
 def test_tls_accepts_the_certificate_of_the_host(embedded_zookeeper, tmpdir):
     yield join_through_tls(embedded_zookeeper, tmpdir, "127.0.0.1")
 
 
-@python3
 @pytest.mark.slow
 @pytest.mark.real_time
 @on_loop()
@@ -118,9 +113,3 @@ def test_tls_refuses_the_certificate_of_another_host(embedded_zookeeper, tmpdir,
 @on_loop()
 def test_check_hostname_false_accepts_another_host(embedded_zookeeper, tmpdir):
     yield join_through_tls(embedded_zookeeper, tmpdir, "other.example", check_hostname=False)
-
-
-@pytest.mark.skipif(six.PY3, reason="kazoo verifies host names on Python 3")
-def test_python_2_refuses_tls_without_a_host_name_check():
-    with pytest.raises(kiel.ConfigurationError, match='add "check_hostname": False'):
-        kiel.PartitionAllocator("127.0.0.1:2181", "g", "a", zk_options={"use_ssl": True})

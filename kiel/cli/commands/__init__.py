@@ -1,4 +1,4 @@
-"""The commands that need Python 3.8 or later: all but the doctor."""
+"""All commands but the doctor."""
 
 from kiel.cli.commands import (
     acls,

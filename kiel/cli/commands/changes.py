@@ -8,15 +8,12 @@ import contextlib
 import os
 import shlex
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from typing import ContextManager, TypeVar
 
 from kiel import Admin
 from kiel.cli import error_rewriting
 from kiel.cli.commands import output
 from kiel.clients.admin.per_resource_results import successes
-from kiel.exc import AdminError, ConfigurationError, DeadlineError, KielError, UncertainError, text_of
-
-T = TypeVar("T")
+from kiel.exc import AdminError, ConfigurationError, DeadlineError, KielError, UncertainError
 
 # The share of the API timeout that a lookup of the current state may add to a command.
 LOOKUP_SHARE = 0.2
@@ -34,7 +31,7 @@ async def current[T](admin: Admin, what: str, lookup: Awaitable[T]) -> T | None:
     except ConfigurationError:
         raise
     except KielError as error:
-        reason = error_rewriting.with_flags(text_of(error))
+        reason = error_rewriting.with_flags(str(error))
     output.warn("cannot show %s before this change: %s" % (what, reason))
     return None
 
@@ -68,7 +65,7 @@ def _quoted(word: str) -> str:
     )
 
 
-def reported(report: Callable[[], None]) -> ContextManager[None]:
+def reported(report: Callable[[], None]) -> contextlib.AbstractContextManager[None]:
     """Call `report` after one Admin call, unless Kafka rejected all of it.
 
     A rejected value is not shown, because it may be a misplaced secret.

@@ -12,7 +12,7 @@ from kiel.exc import AdminError, ConfigurationError
 from kiel.type_aliases import TP
 
 # {topic: {partition: new replicas, or None to cancel its reassignment}}
-Moves = dict[str, dict[int, list[int] | None]]
+type Moves = dict[str, dict[int, list[int] | None]]
 
 MIN_ISR = "min.insync.replicas"
 

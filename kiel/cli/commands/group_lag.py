@@ -24,10 +24,10 @@ from kiel.zookeeper.group_inspector import AccessDenied
 CLEAR = "\x1b[H\x1b[2J"
 
 # {topic: {partition: lag}}
-Lag = dict[str, dict[int, GroupLag]]
+type Lag = dict[str, dict[int, GroupLag]]
 
 # {warning about unknown ages or owners: its cause}
-Omissions = dict[str, KielError]
+type Omissions = dict[str, KielError]
 
 COLUMNS = ("GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "AGE", "OWNER")
 

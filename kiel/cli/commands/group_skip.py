@@ -209,7 +209,7 @@ class SkipCommand:
                 output.warn("a member may already have skipped %s; check its log" % self._name)
             raise
         finally:
-            with contextlib.suppress(KielError, asyncio.TimeoutError):
+            with contextlib.suppress(KielError, TimeoutError):
                 await asyncio.wait_for(self._store.remove(self._offset), CLEANUP_SECONDS)
 
     async def _exchange(self, record: Record, deadline: float) -> bool:

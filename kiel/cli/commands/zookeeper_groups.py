@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Iterable
 from kiel import Admin, futures
 from kiel.cli import error_rewriting, options
 from kiel.cli.commands import command_runner, output
-from kiel.cli.commands.command_runner import A
 from kiel.clients.admin.groups import SHARE, Group, GroupListing
 from kiel.clients.admin.per_resource_results import first_error, is_error
 from kiel.exc import AdminError, ConfigurationError, KielError, UnsupportedVersionError, UsageError, ZooKeeperError
@@ -80,7 +79,7 @@ def unlisted_warning(args: argparse.Namespace, admin: Admin) -> str | None:
     return text % reason
 
 
-def with_not_found_hint(
+def with_not_found_hint[A: Admin](
     work: Callable[[argparse.Namespace, A], Awaitable[None]],
 ) -> Callable[[argparse.Namespace, A], Awaitable[None]]:
     """Wrap an action, so that its error about an unknown group names --zookeeper."""

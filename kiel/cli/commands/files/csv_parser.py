@@ -75,7 +75,7 @@ class InvalidRow:
 
 
 # (index of the first line, index after the last line, cells, parse error or None)
-RowParts = tuple[int, int, list[str], InvalidRow | None]
+type RowParts = tuple[int, int, list[str], InvalidRow | None]
 
 
 class CsvRow(NamedTuple):

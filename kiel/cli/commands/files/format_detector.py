@@ -2,7 +2,7 @@
 
 import os
 import re
-from typing import NamedTuple, Union
+from typing import NamedTuple
 
 from kiel.cli.commands import output
 from kiel.cli.commands.files import csv_parser, dump_parser, text_decoder
@@ -16,7 +16,7 @@ PLAIN, JSON, CSV = FORMATS
 # Formats by file extension.
 ENDINGS = {".csv": CSV, ".tsv": CSV, ".tab": CSV, ".json": JSON, ".jsonl": JSON, ".ndjson": JSON}
 
-LineParser = Union[PlainLines, JsonLines, csv_parser.CsvParser, dump_parser.DumpParser]
+type LineParser = PlainLines | JsonLines | csv_parser.CsvParser | dump_parser.DumpParser
 
 _FIRST_LINE = re.compile(r"\S[^\r\n]*")
 

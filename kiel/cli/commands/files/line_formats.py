@@ -2,12 +2,10 @@
 
 import json
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from kiel.cli.commands.files.text_decoder import BINARY, unreadable
 from kiel.clients.record_serialization import from_json
-
-T = TypeVar("T")
 
 # The maximum number of input characters quoted in an error.
 MAX_QUOTED_CHARACTERS = 60
@@ -43,7 +41,7 @@ class Records(NamedTuple):
 NOTHING = Records((), None, (), ())
 
 # (key, value) of a record
-Pair = tuple[bytes | None, bytes | None]
+type Pair = tuple[bytes | None, bytes | None]
 
 
 class Refused(Exception):

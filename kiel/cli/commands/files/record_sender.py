@@ -4,16 +4,14 @@ import asyncio
 import functools
 import itertools
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from kiel import RecordMetadata
 from kiel.cli import error_rewriting
 from kiel.cli.commands.files.line_formats import Attributes, Records
 from kiel.clients.producer import Producer
 from kiel.clients.record_timestamps import copied_timestamp
-from kiel.exc import BrokerError, ProduceError, RecordTooLargeError, text_of
-
-T = TypeVar("T")
+from kiel.exc import BrokerError, ProduceError, RecordTooLargeError
 
 # The maximum number of chunks in flight. A chunk holds some or all of the records from one read.
 MAX_CHUNKS_IN_FLIGHT = 16
@@ -105,7 +103,7 @@ class RecordSender:
         ]
         self._track(asyncio.gather(*futures, return_exceptions=True), self._handle_each, records.lines[span])
 
-    def _track(
+    def _track[T](
         self,
         future: asyncio.Future[T],
         handle_result: Callable[[Sequence[int], asyncio.Future[T]], None],
@@ -116,7 +114,7 @@ class RecordSender:
         self._in_flight.add(future)
         future.add_done_callback(functools.partial(self._on_done, handle_result, lines))
 
-    def _on_done(
+    def _on_done[T](
         self,
         handle_result: Callable[[Sequence[int], asyncio.Future[T]], None],
         lines: Sequence[int],
@@ -137,7 +135,7 @@ class RecordSender:
         for line, result in zip(lines, future.result()):
             if isinstance(result, ProduceError) and _is_record_error(result):
                 self.refused += 1
-                self._refuse(line, error_rewriting.with_flags(text_of(result.cause)))
+                self._refuse(line, error_rewriting.with_flags(str(result.cause)))
             elif isinstance(result, Exception):
                 self._record_failure(line, result)
             else:
@@ -156,7 +154,7 @@ class RecordSender:
             self._record_failure(lines[0], error)
             return
         self.refused += error.failed
-        cause = error_rewriting.with_flags(text_of(error.cause))
+        cause = error_rewriting.with_flags(str(error.cause))
         if error.failed == len(lines):
             for line in lines:
                 self._refuse(line, cause)

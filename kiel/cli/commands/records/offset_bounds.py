@@ -97,8 +97,8 @@ def _time(text: str) -> datetime.datetime:
     if duration is not None:
         number, unit = duration.groups()
         return datetime.datetime.now(datetime.UTC) - datetime.timedelta(**{_UNITS[unit]: float(number)})
-    # Python 3.8 cannot parse the Z suffix. A time without a zone is local time.
-    return datetime.datetime.fromisoformat(re.sub("[zZ]$", "+00:00", text)).astimezone(datetime.UTC)
+    # fromisoformat() accepts only an upper-case Z. A time without a zone is local time.
+    return datetime.datetime.fromisoformat(re.sub("z$", "Z", text)).astimezone(datetime.UTC)
 
 
 def parse_until(text: str) -> OffsetBound:

@@ -13,8 +13,8 @@ from kiel import Record
 from kiel.cli.commands import output
 from kiel.exc import ConfigurationError
 
-Render = Callable[[bytes | None], bytes]
-Rows = Callable[[Sequence[Record]], bytes]
+type Render = Callable[[bytes | None], bytes]
+type Rows = Callable[[Sequence[Record]], bytes]
 
 VALUE = "value"
 JSON = "json"

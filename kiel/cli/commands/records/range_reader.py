@@ -4,7 +4,7 @@ import asyncio
 import collections
 import datetime
 from collections.abc import Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from kiel import Record
 from kiel.cli.commands import output
@@ -17,8 +17,6 @@ from kiel.clients.single import SingleConsumer
 from kiel.clients.times import milliseconds
 from kiel.coordination.group_stop_at import GroupStopAt
 from kiel.exc import UsageError
-
-T = TypeVar("T")
 
 # The max_wait_time of a bounded read, which keeps its last fetch and its shutdown short.
 BOUNDED_WAIT_MS = 100
@@ -203,7 +201,7 @@ class RangeReader:
         """Return up to `max_records` records, or an empty list if none arrive in time."""
         return self._seen(await self._consumer.consume_records(self._topic, max_records=max_records))
 
-    def _seen(self, batch: list[T]) -> list[T]:
+    def _seen[T](self, batch: list[T]) -> list[T]:
         self._is_empty = self._is_empty and not batch
         return batch
 

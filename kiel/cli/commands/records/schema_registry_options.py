@@ -5,14 +5,11 @@ import contextlib
 import functools
 import os
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
 
 from kiel import Record, serde_interface, settings
 from kiel.cli import error_rewriting
 from kiel.cli.commands.files.line_formats import Attributes, Records
 from kiel.exc import ConfigurationError, SchemaMismatchError
-
-T = TypeVar("T")
 
 AUTH = "KIEL_REGISTRY_AUTH"
 TOKEN = "KIEL_REGISTRY_TOKEN"
@@ -106,7 +103,7 @@ class RecordTranscoder:
         self._timeout_ms = args.timeout_ms
         self._json_text = json_transcoder.json_text
 
-    def without_id_headers(self, headers: Sequence[tuple[str, T]]) -> Sequence[tuple[str, T]]:
+    def without_id_headers[T](self, headers: Sequence[tuple[str, T]]) -> Sequence[tuple[str, T]]:
         """Remove the headers that would override the new schema ids."""
         return serde_interface.without_id_header(
             serde_interface.without_id_header(headers, self.values, False), self.keys, True
