@@ -4,7 +4,6 @@ import types
 from typing import Any
 
 
-def subscript(cls: type, parameters: Any) -> Any:
-    """A ``__class_getitem__``. Unlike that of ``typing.Generic``, it allows omitting parameters that have defaults."""
-    alias = getattr(types, "GenericAlias", None)  # Python 3.9
-    return cls if alias is None else alias(cls, parameters)
+def subscript(cls: type, parameters: Any) -> types.GenericAlias:
+    """A ``__class_getitem__``."""
+    return types.GenericAlias(cls, parameters)

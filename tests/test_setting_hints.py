@@ -1,7 +1,6 @@
 """The error for an unknown setting suggests a name only if it has the same meaning."""
 
 import pytest
-import six
 
 import kiel
 from kiel import ManagedConsumer, Producer, SingleConsumer, settings
@@ -89,6 +88,5 @@ def test_setting_of_one_client_is_not_mistaken_for_a_setting_of_another():
         assert [name for name in every_name - settings.names(client_class) if hint(client_class, name)] == []
 
 
-@pytest.mark.skipif(six.PY2, reason="ShareConsumer requires Python 3")
 def test_max_poll_records_property_suggests_the_setting_of_a_share_consumer():
     assert hint(kiel.ShareConsumer, "max.poll.records") == "did you mean max_poll_records?"

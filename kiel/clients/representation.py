@@ -17,5 +17,5 @@ def of(client: object, get_fields: Callable[[], list[str]]) -> str:
 
 def brokers(addresses: Sequence[tuple[str, int]]) -> str:
     host, port = addresses[0]
-    first = str(settings.address_text(host, port))
+    first = settings.address_text(host, port)
     return first if len(addresses) == 1 else "%s and %d more" % (first, len(addresses) - 1)

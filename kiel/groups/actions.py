@@ -9,8 +9,7 @@ FindCoordinator = collections.namedtuple("FindCoordinator", "attempt")  # Coordi
 SendJoin = collections.namedtuple("SendJoin", "attempt generation member_id owned")  # Joined; `owned` is for metadata
 SendSync = collections.namedtuple("SendSync", "attempt generation member_id assignments")  # Synced; a follower's are {}
 # HeartbeatAnswered. If it `is_wary`, the coordinator must have loaded the group before it is sent.
-SendHeartbeat = collections.namedtuple("SendHeartbeat", "attempt generation member_id is_wary")
-SendHeartbeat.__new__.__defaults__ = (False,)
+SendHeartbeat = collections.namedtuple("SendHeartbeat", "attempt generation member_id is_wary", defaults=(False,))
 # GroupHeartbeatAnswered. `topics` and `owned`, {topic id: partitions}, are None unless it is a full heartbeat.
 SendGroupHeartbeat = collections.namedtuple("SendGroupHeartbeat", "attempt member_id epoch topics owned")
 SendLeave = collections.namedtuple("SendLeave", "attempt member_id")  # Left

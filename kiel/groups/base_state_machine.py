@@ -7,7 +7,7 @@ Times are in seconds on a monotonic clock.
 
 import collections
 from collections.abc import Callable, Collection
-from typing import TypeVar
+from typing import Self
 
 from kiel.exc import BrokerConnectionError, BrokerError, RebalanceError, text_of
 from kiel.groups import verdict
@@ -29,8 +29,6 @@ lazy from kiel.type_aliases import TP
 type Event = tuple[object, ...]  # any class in kiel.groups.events
 type Action = tuple[object, ...]  # any class in kiel.groups.actions
 type RequestAction = FindCoordinator | SendJoin | SendSync | SendHeartbeat | SendGroupHeartbeat | SendLeave
-A = TypeVar("A", bound="Action")
-M = TypeVar("M", bound="BaseStateMachine")
 
 LEAST_PAUSE = 0.1  # between two requests of one kind
 RESTART_SECONDS = 1.0  # between a raised error and the next attempt to join
@@ -44,8 +42,8 @@ Settings = collections.namedtuple(
     "Settings",
     "group topics cooperative static session_timeout heartbeat_interval rebalance_check max_poll_interval max_retries"
     " retry_backoff rebalance_backoff coordinator_timeout",
+    defaults=(0,),
 )
-Settings.__new__.__defaults__ = (0,)
 
 # A transition table's names for the triggers that BaseStateMachine fires
 Triggers = collections.namedtuple("Triggers", "poll poll_timeout left")
@@ -172,7 +170,7 @@ class BaseStateMachine:
 
     # -- the session
 
-    def _act(self, kind: Callable[..., A], *details: object) -> A:
+    def _act[A: Action](self, kind: Callable[..., A], *details: object) -> A:
         self._attempt += 1
         action = kind(self._attempt, *details)
         self._actions.append(action)
@@ -182,7 +180,7 @@ class BaseStateMachine:
         self._request = self._act(kind, *details)
         self._sent_at[kind] = self.now
 
-    def _follow(self: M, conditions: dict[str, tuple[str, Callable[[M], bool]]]) -> None:
+    def _follow(self, conditions: dict[str, tuple[str, Callable[[Self], bool]]]) -> None:
         """Make the transitions of {state: (trigger, condition)} while their conditions hold."""
         while self.state in conditions:
             trigger, condition = conditions[self.state]

@@ -11,9 +11,7 @@ if TYPE_CHECKING:
 
 def _event(name, fields="", defaults=()):
     # type: (str, str, Tuple[Any, ...]) -> Any
-    kind = collections.namedtuple(name, fields)  # type: ignore[misc]
-    kind.__new__.__defaults__ = defaults
-    return kind
+    return collections.namedtuple(name, fields, defaults=defaults)  # type: ignore[misc]
 
 
 # What the application and the client want

@@ -1,6 +1,7 @@
 """Types for events.py, whose classes type checkers cannot infer."""
 
-from typing import Collection, Dict, FrozenSet, List, Mapping, NamedTuple, Optional
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
 
 from kiel.protocol.join_group import JoinGroupResponseMember
 from kiel.type_aliases import TP
@@ -9,7 +10,7 @@ class Start(NamedTuple): ...
 class Leave(NamedTuple): ...
 
 class SubscriptionChanged(NamedTuple):
-    topics: Optional[Collection[str]]
+    topics: Collection[str] | None
 
 class TopicsNamed(NamedTuple):
     names: Mapping[bytes, str]
@@ -28,7 +29,7 @@ class Joined(NamedTuple):
     generation: int
     leader: str
     protocol: str
-    members: List[JoinGroupResponseMember]
+    members: list[JoinGroupResponseMember]
     skip_assignment: bool = False
     has_rebalance_timeout: bool = True
 
@@ -43,7 +44,7 @@ class GroupHeartbeatAnswered(NamedTuple):
     attempt: int
     epoch: int
     interval: float
-    assignment: Optional[Dict[bytes, FrozenSet[int]]]
+    assignment: dict[bytes, frozenset[int]] | None
 
 class HeardOf(NamedTuple):
     attempt: int
@@ -59,7 +60,7 @@ class Failed(NamedTuple):
 
 class Assigned(NamedTuple):
     attempt: int
-    assignments: Dict[str, bytes]
+    assignments: dict[str, bytes]
 
 class Revoked(NamedTuple):
     attempt: int

@@ -12,8 +12,6 @@ _LEAST_CAPACITY = 16
 
 def utf16(text):
     """The key by which Java sorts strings: their UTF-16 code units."""
-    if isinstance(text, bytes):  # Python 2, where it is what a plain literal is
-        text = text.decode("utf-8")
     return text.encode("utf-16-be")
 
 

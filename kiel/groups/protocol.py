@@ -92,7 +92,7 @@ class GroupMembershipProtocol(object):
         """
         if not data:
             return {}
-        listed = collections.OrderedDict()
+        listed = {}
         for given in ConsumerProtocolAssignment.from_bytes(data).assigned_partitions:
             if given.partitions:
                 listed.setdefault(given.topic, []).extend(given.partitions)
@@ -142,7 +142,7 @@ def subscription_bytes(topics, owned=(), generation=NO_GENERATION, user_data=Non
 
 def by_topic(partitions):
     """{topic: [partition ids]} of (topic, partition) pairs, all in the order in which they come."""
-    listed = collections.OrderedDict()
+    listed = {}
     for topic, partition in partitions:
         if topic in listed:
             listed[topic].append(partition)
@@ -176,7 +176,7 @@ def survey(members, partitions):
     The topics are those that exist and that a member is subscribed to, in the order in which a Java leader, which is
     given `members` in this order, goes through them.
     """
-    wanted, subscribed, topics, told = collections.OrderedDict(), {}, None, None
+    wanted, subscribed, topics, told = {}, {}, None, None
     for member in in_map_order(members):
         if topics is None or members[member].topics != told:  # most groups want the same all over
             told = members[member].topics
@@ -189,7 +189,7 @@ def survey(members, partitions):
         hashes[topic] = string_hash(topic)
         if len(hashes) % ITEMS_A_STEP == 0:
             yield None
-    found = collections.OrderedDict()
+    found = {}
     for topic in in_map_order(wanted, hashes):
         ids = partitions.get(topic) or ()
         ids = list(range(ids)) if isinstance(ids, int) else sorted(ids)
@@ -197,7 +197,7 @@ def survey(members, partitions):
             found[topic] = ids
             if len(found) % ITEMS_A_STEP == 0:
                 yield None
-    yield collections.OrderedDict((topic, found[topic]) for topic in in_map_order(found, hashes)), subscribed
+    yield {topic: found[topic] for topic in in_map_order(found, hashes)}, subscribed
 
 
 def in_turn(members):

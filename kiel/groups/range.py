@@ -1,6 +1,4 @@
 """RangeProtocol: of each topic, each member gets a run of neighbouring partitions."""
-import collections
-
 from kiel.groups.protocol import JavaProtocol, in_turn, survey
 
 
@@ -16,7 +14,7 @@ class RangeProtocol(JavaProtocol):
         for surveyed in survey(members, partitions):
             yield None
         topics, subscribed = surveyed
-        given = dict((member, collections.OrderedDict()) for member in members)
+        given = dict((member, {}) for member in members)
         order = in_turn(members)
         for topic, ids in topics.items():
             takers = [member for member in order if topic in subscribed[member]]

@@ -1,5 +1,4 @@
 """RoundRobinProtocol: all partitions of all topics are dealt out in turn."""
-import collections
 import itertools
 
 from kiel.groups.protocol import ITEMS_A_STEP, JavaProtocol, in_turn, survey
@@ -17,7 +16,7 @@ class RoundRobinProtocol(JavaProtocol):
         for surveyed in survey(members, partitions):
             yield None
         topics, subscribed = surveyed
-        given = dict((member, collections.OrderedDict()) for member in members)
+        given = dict((member, {}) for member in members)
         turns = itertools.cycle(in_turn(members))
         every = [(topic, partition) for topic in sorted(topics) for partition in topics[topic]]
         for number, (topic, partition) in enumerate(every, 1):

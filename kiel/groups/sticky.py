@@ -1,6 +1,4 @@
 """StickyProtocol: even shares, of which each member keeps as much as it can from one time to the next."""
-import collections
-
 from kiel.exc import ProtocolError
 from kiel.groups.differing_topics import Balancer
 from kiel.groups.java_order import in_map_order
@@ -46,7 +44,7 @@ class StickySharing(JavaProtocol):
         topics, subscribed = surveyed
         there = dict((topic, set(ids)) for topic, ids in topics.items())
         order = in_map_order(members)
-        claims = collections.OrderedDict()
+        claims = {}
         for member in order:
             claimed, generation = self.had(members[member])
             claimed = [each for each in claimed if each[1] in there.get(each[0], ())]
@@ -70,9 +68,9 @@ def settle(claims, members):
     is the set of such disputed partitions. The other's generation is that of its subscription, even where the
     claim in its user data has one of its own: so it is in Java, where older clients tell only the latter.
     """
-    kept, owner, disputed = collections.OrderedDict(), {}, set()
+    kept, owner, disputed = {}, {}, set()
     for member, (claimed, generation) in claims.items():
-        mine = kept[member] = collections.OrderedDict()
+        mine = kept[member] = {}
         for partition in claimed:
             other = owner.get(partition)
             if other is not None:

@@ -1,12 +1,10 @@
 """Per-partition consumer counters for ``metrics()``. Revoked partitions are kept, so that totals are monotonic."""
 
 from collections.abc import Callable, Mapping
-from typing import TypeVar
 
 from kiel.metrics.expired_offsets import ExpiredOffsets
 lazy from kiel.metrics.counted_interface import CountedReader
 
-R = TypeVar("R", bound="CountedReader")
 type Counts = dict[str, dict[int, dict[str, int | None]]]
 
 NAMES = "records", "bytes", "fetches"
@@ -33,7 +31,9 @@ class ConsumerCounts:
         self._past.pop(topic, None)
         self.expired.forget(topic)
 
-    def snapshot(self, readers: Mapping[str, Mapping[int, R]], lag: Callable[[R], int | None] | None) -> Counts:
+    def snapshot[R: CountedReader](
+        self, readers: Mapping[str, Mapping[int, R]], lag: Callable[[R], int | None] | None
+    ) -> Counts:
         """Return {topic: {partition: {"records", "bytes", "fetches", "lag"}}}; only active readers have "lag".
 
         `lag` returns a reader's lag. Pass None to omit it.

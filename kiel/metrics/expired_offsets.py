@@ -1,6 +1,5 @@
 """Counts the offsets between an out-of-range position and the log start offset, for ``metrics()["expired"]``."""
 
-import collections
 from collections import Counter
 from collections.abc import Iterable
 
@@ -9,7 +8,7 @@ class ExpiredOffsets:
     """Counts each offset once, although every rebalance finds an expired commit again until another replaces it."""
 
     def __init__(self) -> None:
-        self._totals: Counter[str] = collections.Counter()
+        self._totals: Counter[str] = Counter()
         # {topic: {partition: the log start offset when it was last counted}}
         self._counted_until: dict[str, dict[int, int]] = {}
 

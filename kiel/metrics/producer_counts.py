@@ -1,6 +1,5 @@
 """Per-partition record and batch counters for the producer's ``metrics()``."""
 
-import collections
 from collections import Counter, OrderedDict
 from collections.abc import Iterable
 from typing import Any
@@ -18,7 +17,7 @@ class _Partition:
         self.batches = 0
         self.retries = 0
         self.queued_seconds = 0.0
-        self.errors: Counter[str] = collections.Counter()
+        self.errors: Counter[str] = Counter()
 
     def snapshot(self) -> dict[str, Any]:
         found = {name: getattr(self, name) for name in self.__slots__}
@@ -36,9 +35,9 @@ class ProducerCounts:
     """
 
     def __init__(self) -> None:
-        self.refused: Counter[str] = collections.Counter()
+        self.refused: Counter[str] = Counter()
         self._partitions: dict[TP, _Partition] = {}
-        self._idle: OrderedDict[str, None] = collections.OrderedDict()
+        self._idle: OrderedDict[str, None] = OrderedDict()
         self._failed_in_batches = 0
 
     def _of(self, topic: str, partition: int) -> _Partition:

@@ -1,7 +1,6 @@
 """Parses ``sasl.jaas.config``."""
 
 import re
-from re import Match
 
 from kiel.exc import ConfigurationError
 
@@ -37,7 +36,7 @@ def parse_options(text: str | None) -> dict[str, str]:
 def _unquote(value: str) -> str:
     """Decode a quoted string like Java's StreamTokenizer, which Kafka uses for JAAS entries."""
 
-    def unescape(match: Match[str]) -> str:
+    def unescape(match: re.Match[str]) -> str:
         octal, character = match.groups()
         return chr(int(octal, 8)) if octal else _ESCAPES.get(character, character)
 

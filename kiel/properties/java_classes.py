@@ -51,7 +51,7 @@ def advice(source: Properties, accepted: Collection[str]) -> list[str]:
     """
     sentences = []
     arguments = [
-        "%s=%s" % (setting, str.__name__)
+        "%s=str" % setting
         for setting, name in sorted(_SERDES.items())
         if setting in accepted and source.unused.get(name) in _STRING_SERDES
     ]

@@ -11,8 +11,6 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, Protocol
 
-lazy from _typeshed import MaybeNone
-
 from kiel import clock, escaping, futures
 from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import BrokerError, ConfigurationError, DecompressionLimitError, ProtocolError, RecordError
@@ -117,7 +115,7 @@ class ShareFetcher:
     def _route(self, now: float) -> None:
         cluster = self.client.cluster
         self._retry_at = {tp: due for tp, due in self._retry_at.items() if due > now}
-        by_leader: dict[int | MaybeNone, set[SharePartition]] = collections.defaultdict(set)
+        by_leader: dict[int | Any, set[SharePartition]] = collections.defaultdict(set)
         for tp in self._assigned:
             if tp[:2] not in self._retry_at and tp[:2] not in self._held:
                 by_leader[cluster.leader(*tp[:2])].add(tp)

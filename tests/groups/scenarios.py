@@ -81,10 +81,10 @@ class Scenario(object):
             member.had, member.generation = wanted, 1 if self.strict else self.random.randint(0, 1)
 
     def round(self, generation):
-        joined = collections.OrderedDict(
+        joined = dict(
             (member.name, (member.instance, member.metadata(self.protocol))) for member in self.members
         )
-        members = collections.OrderedDict(
+        members = dict(
             (name, self.protocol.read_metadata(data, instance)) for name, (instance, data) in joined.items()
         )
         given = self.protocol.assign(members, dict(self.partitions))

@@ -105,11 +105,11 @@ def test_members_tell_the_same_to_the_byte(protocol, asked):
 
 def round_of(protocol, members, partitions):
     """A Round of [(member, topics, owned, generation)]."""
-    joined = collections.OrderedDict(
+    joined = dict(
         (name, (None, protocol.metadata(topics, owned if protocol.is_cooperative else (), generation, owned)))
         for name, topics, owned, generation in members
     )
-    told = collections.OrderedDict((name, protocol.read_metadata(joined[name][1])) for name in joined)
+    told = dict((name, protocol.read_metadata(joined[name][1])) for name in joined)
     return Round(protocol, joined, partitions, told, protocol.assign(told, partitions))
 
 

@@ -1,5 +1,4 @@
 """The assignment protocols by themselves: what each promises, on any group."""
-import collections
 import struct
 
 import pytest
@@ -110,7 +109,7 @@ def test_partitions_may_have_any_ids(protocol):
 
 @each_protocol()
 def test_assignments_survive_their_bytes(protocol):
-    assignment = collections.OrderedDict([("t2", [3, 1]), ("t1", [0])])
+    assignment = {"t2": [3, 1], "t1": [0]}
     assert protocol.read_assignment(protocol.write_assignment(assignment)) == assignment
     assert protocol.read_assignment(protocol.write_assignment({})) == {}
     assert protocol.read_assignment(b"") == {}
@@ -119,7 +118,7 @@ def test_assignments_survive_their_bytes(protocol):
 @each_protocol()
 @given(data=st.binary(max_size=80), version=st.integers(0, 4))
 def test_any_metadata_and_assignment_end_in_values_or_a_protocol_error(protocol, data, version):
-    for prefix in (b"", b"\0" + bytes(bytearray([version])) + b"\0\0\0\1\0\2t1"):
+    for prefix in (b"", b"\0" + bytes([version]) + b"\0\0\0\1\0\2t1"):
         try:
             told = protocol.read_metadata(prefix + data)
         except ProtocolError:

@@ -140,9 +140,6 @@ def test_read_timeout_limits_the_token_request(load, text):
         issuer.reply = HANG
         error = yield failure(log_in(load(expand(ENDPOINT + SECRET + text, issuer.url))["sasl"]))
     assert "timed out after 0.05 s" in error.reason
-    # The aborted request fails within a few iterations. If the event loop ends first, Python 2.7 logs that error.
-    for _ in range(20):
-        yield gen.moment
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,7 @@ def test_stub_parser_finds_generic_classes():
 @pytest.mark.parametrize("parameters", [(int,), (int, str)])
 def test_generic_class_can_be_subscripted(kind, parameters):
     alias = kind[parameters]
-    assert typing.get_args(typing.Optional[alias]) == (alias, type(None))
+    assert typing.get_args(alias | None) == (alias, type(None))
     assert (typing.get_origin(alias), typing.get_args(alias)) == (kind, parameters)
 
 

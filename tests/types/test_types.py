@@ -28,7 +28,7 @@ WRAPPERS = {
     kiel.Table: (kiel.SingleConsumer, {"partitions", "auto_offset_reset", "out_of_range_reset", "on_error"}),
 }
 
-pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.version_info < (3, 10), reason="mypy requires Python 3.10")]
+pytestmark = pytest.mark.slow
 
 
 def run(module, arguments, cache):

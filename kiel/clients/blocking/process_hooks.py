@@ -4,9 +4,9 @@ import atexit
 import os
 import sys
 import threading
+lazy from multiprocessing.util import Finalize
 
 from kiel import escaping
-from kiel.clients.blocking import green_threads
 from kiel.exc import DeadlineError, UsageError
 lazy from kiel.clients.blocking.producer_thread import ProducerThread
 lazy from kiel.clients.blocking.threads import DaemonThread
@@ -26,7 +26,6 @@ _open_threads: set[ProducerThread] = set()
 _forks: dict[int, tuple[list[DaemonThread], list[DaemonThread]]] = {}
 # The ids of the multiprocessing children that close their producers at exit
 _watched: set[int] = set()
-_EXIT_THREAD = "kiel-producer-exit"
 
 
 def register(thread: ProducerThread) -> None:
@@ -38,7 +37,8 @@ def register(thread: ProducerThread) -> None:
         )
     multiprocessing = sys.modules.get("multiprocessing.process")
     if multiprocessing is not None and multiprocessing.parent_process() is not None and os.getpid() not in _watched:
-        _register_in_multiprocessing_child()
+        # Such a child skips the atexit functions that it has inherited, but runs multiprocessing's finalizers.
+        Finalize(None, _close_at_exit, exitpriority=-1)
         _watched.add(os.getpid())
     _open_threads.add(thread)
 
@@ -74,37 +74,6 @@ def _after_fork_in_parent() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent)
-
-
-def _register_in_multiprocessing_child() -> None:
-    """Such a child skips the ``atexit`` functions that it has inherited, but runs multiprocessing's finalizers."""
-    import multiprocessing.util
-
-    if multiprocessing.util.is_exiting():
-        _close_after_other_threads()
-    else:
-        multiprocessing.util.Finalize(None, _close_after_other_threads, exitpriority=-1)
-
-
-def _other_threads() -> list[threading.Thread]:
-    """Return the threads that the process waits for before it exits, except for the main thread and kiel's."""
-    found = [each for each in threading.enumerate() if not each.daemon and each.is_alive()]
-    return [each for each in found if each is not threading.main_thread() and each.name != _EXIT_THREAD]
-
-
-def _close_after_other_threads() -> None:
-    """Before Python 3.13, finalizers run while other threads may still produce, or wait for the main thread to end."""
-
-    def wait_and_close() -> None:
-        for others in iter(_other_threads, []):
-            others[0].join()
-        _close_at_exit()
-
-    # A child does not wait for eventlet's threads.
-    if _other_threads() and not green_threads.are_from_eventlet():
-        threading.Thread(target=wait_and_close, name=_EXIT_THREAD, daemon=False).start()
-    else:
-        _close_at_exit()
 
 
 @atexit.register

@@ -23,7 +23,7 @@ MAX_DUE_CALLBACKS = 10000
 MAX_CALLBACK_WAIT_SECONDS = 0.1
 
 
-class RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # generic at run time from Python 3.9
+class RecordFuture(concurrent.futures.Future[RecordMetadata]):
     """Cannot be cancelled, runs its callbacks outside the producer's thread, and raises where a wait would never end.
 
     It takes no lock. The base class's condition would cost more than the rest of a record, and a signal handler that
@@ -77,7 +77,7 @@ class RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # gene
             if not latch.wait(timeout):
                 self._remove(latch.set)
         if self._outcome is None:
-            raise concurrent.futures.TimeoutError()
+            raise TimeoutError()
         return self._outcome
 
     def add_done_callback(self, fn: Callable[[Any], object]) -> None:
@@ -141,6 +141,7 @@ class RecordFuture(concurrent.futures.Future):  # type: ignore[type-arg]  # gene
         if isinstance(self._outcome, BaseException):
             super().set_exception(self._outcome)
         else:
+            assert self._outcome is not None
             super().set_result(self._outcome)
 
 

@@ -72,7 +72,7 @@ class DaemonThread:
         finally:
             self.busy.release()
             if self.predates_patching:
-                # Python removes an ending thread by its patched id. Printing that KeyError can deadlock Python 3.15.
+                # Python removes an ending thread by its patched id. Printing that KeyError can deadlock.
                 active = threading._active  # type: ignore[attr-defined]  # noqa: SLF001
                 active[threading.get_ident()] = active.pop(self._ident, self._thread)
             self._ident = None
@@ -185,7 +185,7 @@ class Executor(concurrent.futures.ThreadPoolExecutor):
         worker = Worker("kiel-producer-executor")
         try:
             worker.start()
-        except RuntimeError:  # Some Python versions start no thread at exit.
+        except RuntimeError:  # Python is finalizing, or the process has reached its thread limit.
             return None
         self.workers.append(worker)
         return worker

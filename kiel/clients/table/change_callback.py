@@ -6,7 +6,7 @@ from typing import Any
 
 from kiel import awaitable_results, callback_errors, clock, escaping
 from kiel.background_tasks import BackgroundTasks
-from kiel.clients.table.contents import Change, K, V
+from kiel.clients.table.contents import Change
 from kiel.consuming.record_deserializer import RunningCallback
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 
@@ -57,7 +57,7 @@ class ChangeCallback:
             self.running_since = None
 
 
-def differences(old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[Change[K, V] | None]:
+def differences[K, V](old: Mapping[K, V], new: Mapping[K, V]) -> Iterator[Change[K, V] | None]:
     """Yield each change, and None for each other key, so that the caller can work in slices."""
     for key, value in new.items():
         before = old.get(key)

@@ -8,16 +8,13 @@ a winner can be followed by a record with a lower timestamp, or be removed by re
 import collections
 import itertools
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 from kiel.exc import ConfigurationError
 from kiel.protocol.records import Record
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 # (key, old value, new value). None means that the key is absent.
-Change = tuple[K, V | None, V | None]
+type Change[K, V] = tuple[K, V | None, V | None]
 
 # An origin is a record's timestamp, partition and offset in one integer, which is far smaller than a tuple.
 # The winner has the highest origin.

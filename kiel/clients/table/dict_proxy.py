@@ -7,18 +7,9 @@ are therefore properties that return the dict's own methods, by way of ``attrget
 
 import operator
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    NoReturn,
-    TypeVar,
-)
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from kiel.exc import UsageError
-
-K = TypeVar("K")
-V = TypeVar("V")
-T = TypeVar("T")
 
 
 def _forward(path: str) -> Any:
@@ -37,7 +28,7 @@ class _NotLoaded:
     __getitem__ = __iter__ = __len__ = __contains__ = get = copy = _raise
 
 
-class DictProxy(Mapping[K, V]):
+class DictProxy[K, V](Mapping[K, V]):
     """Reads raise UsageError with `message` until the first ``_serve``. Views follow a replacement of the dict."""
 
     def __init__(self, message: str) -> None:
@@ -61,7 +52,7 @@ class DictProxy(Mapping[K, V]):
         __len__ = _forward("_dict.__len__")
 
         # Type checkers use the overloads of Mapping.get.
-        def get(self, key: K, default: T | None = None) -> V | T | None:
+        def get[T](self, key: K, default: T | None = None) -> V | T | None:
             """Return the key's value, or `default`."""
             return self._dict.get(key, default)
 

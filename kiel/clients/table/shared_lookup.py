@@ -2,11 +2,8 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from kiel import futures
-
-T = TypeVar("T")
 
 
 class SharedLookup[T]:

@@ -34,7 +34,7 @@ async def function_calls_per_wait(cluster, count, callback):
             cluster.produce_many(topic, range(count), key=str, partition=0)
             await asyncio.gather(*waits)
         assert len(table) == count + 1
-    # Python 3.15 also lists built-in functions, whose code is a string.
+    # The profile also lists built-in functions, whose code is a string.
     own = [each for each in profile.getstats() if "table" in getattr(each.code, "co_filename", "")]
     return sum(each.callcount for each in own) / count
 
