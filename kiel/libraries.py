@@ -4,9 +4,6 @@ import contextlib
 
 from kiel import exc
 
-# The arguments of `pip install`, where the name is not enough. python-snappy 0.7 does not install on Python 2.7.
-_PIP_ARGUMENTS = {}
-
 
 @contextlib.contextmanager
 def required(package):
@@ -16,5 +13,5 @@ def required(package):
     except Exception as error:  # a library built for something else may fail in any way
         raise exc.MissingDependencyError(
             "the package %s is required (pip install %s) but failed to import: %s"
-            % (package, _PIP_ARGUMENTS.get(package, package), exc.text_of(error) or type(error).__name__)
+            % (package, package, exc.text_of(error) or type(error).__name__)
         )

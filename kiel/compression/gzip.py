@@ -64,7 +64,7 @@ def pieces(data, start, end, limit):
             )
         yield piece
         pending = stream.unconsumed_tail
-        if _ended(stream):
+        if stream.eof:
             # What follows is another member, if anything.
             pending, stream = stream.unused_data, None
     if stream is not None:
@@ -80,20 +80,6 @@ def decompressor(limit):
             plain = stream.decompress(data, limit)
         except zlib.error as error:
             raise exc.ProtocolError("gzip: %s" % error)
-        return plain if _ended(stream) and not stream.unused_data else b"".join(pieces(data, 0, len(data), limit))
+        return plain if stream.eof and not stream.unused_data else b"".join(pieces(data, 0, len(data), limit))
 
     return decompress
-
-
-def _ended(stream):
-    if hasattr(stream, "eof"):
-        return stream.eof
-    # Python 2.7 doesn't say so. Past the end, and only there, zlib leaves a further byte unused.
-    if stream.unused_data or stream.unconsumed_tail:
-        return bool(stream.unused_data)
-    probe = stream.copy()
-    try:
-        probe.decompress(b"\0", 1)
-    except zlib.error:
-        return False  # the byte was read as a part of the stream, and was wrong there
-    return bool(probe.unused_data)

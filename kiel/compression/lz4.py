@@ -44,7 +44,7 @@ def check_level(level):
 
 def compress_pieces(data, level=None, magic=2):
     """Yields one frame, a block at a time."""
-    encode = lz4_blocks.library().encoder(level)
+    encode = lz4_blocks.encoder(level)
     yield _HEADER if magic else _HEADER[:-1] + _checksum(_HEADER[:-1])
     view = memoryview(data)
     for start in range(0, len(data), _BLOCK_BYTES):
@@ -54,7 +54,7 @@ def compress_pieces(data, level=None, magic=2):
 
 def compressor(level):
     """Small data fits in one block."""
-    encode = lz4_blocks.library().encoder(level)
+    encode = lz4_blocks.encoder(level)
     return lambda data: b"".join((_HEADER, _block(encode, data) if data else b"", _END_MARK))
 
 
@@ -135,7 +135,7 @@ class _BlockDecoder(object):
 
     def __init__(self):
         self._capacity = lz4_blocks.CAPACITY_UNIT
-        self.decode_small = self._decode = lz4_blocks.library().decoder(self._capacity)
+        self.decode_small = self._decode = lz4_blocks.decoder(self._capacity)
 
     def decode(self, block, block_bytes, history):
         """Return the plain bytes of a block, which may refer to `history`."""
@@ -147,11 +147,11 @@ class _BlockDecoder(object):
                 plain = self._decode(block)[len(history):]
                 break
             except exc.ProtocolError:
-                # The libraries do not distinguish a full buffer from a corrupt block.
+                # cramjam does not distinguish a full buffer from a corrupt block.
                 if self._capacity >= max_capacity:
                     raise
                 self._capacity = min(4 * self._capacity, max_capacity)
-                self._decode = lz4_blocks.library().decoder(self._capacity)
+                self._decode = lz4_blocks.decoder(self._capacity)
         if len(plain) > block_bytes:
             raise exc.ProtocolError("lz4: a block exceeds the frame's block size of %d bytes" % block_bytes)
         return plain

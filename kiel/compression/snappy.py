@@ -115,7 +115,7 @@ def _plain(library, block, limit):
 def _plain_length(block):
     """A raw block begins with the length of what it holds, seven bits a byte, the lowest first."""
     length = 0
-    for place, byte in enumerate(bytearray(block[:5])):
+    for place, byte in enumerate(block[:5]):
         length |= (byte & 0x7F) << 7 * place
         if byte < 0x80:
             return length

@@ -1,11 +1,7 @@
 """DescribeAcls: list the ACLs that match a filter."""
 
-from typing import TypeVar
-
 from kiel.protocol.primitives import Array, Int8, Int16, Int32, Nullable, String
 from kiel.protocol.schema import Field, Request, Response, Struct
-
-Filter = TypeVar("Filter", bound="Struct")
 
 # The first version with resource pattern types (KIP-290).
 WITH_PATTERNS = 1
@@ -67,7 +63,7 @@ class DescribeAclsRequest(Request):
         return self if version >= WITH_PATTERNS else without_patterns(self)
 
 
-def without_patterns[Filter: "Struct"](acl_filter: Filter) -> Filter:
+def without_patterns[Filter: Struct](acl_filter: Filter) -> Filter:
     """Adapt a filter for brokers with only literal and wildcard ACLs, where all but "prefixed" are equivalent."""
     if acl_filter.pattern_type_filter == PREFIXED:
         return acl_filter

@@ -10,8 +10,6 @@ version.
 """
 import struct
 
-import six
-
 from kiel.exc import ProtocolError
 
 NO_UUID = b"\0" * 16
@@ -24,7 +22,6 @@ _read_int16 = struct.Struct(">h").unpack_from
 _read_int32 = struct.Struct(">i").unpack_from
 _pack_int16 = struct.Struct(">h").pack
 _pack_int32 = struct.Struct(">i").pack
-_byte_at = six.indexbytes
 
 
 class Span(object):
@@ -48,9 +45,6 @@ class Span(object):
             return self.tobytes() == other.tobytes()
         return self.tobytes() == other if isinstance(other, bytes) else NotImplemented
 
-    def __ne__(self, other):
-        return not self == other
-
     def __repr__(self):
         return "<Span of %d bytes>" % len(self)
 
@@ -70,7 +64,7 @@ def read_uvarint(data, at, end):
     value = shift = 0
     position = at
     while position < end:
-        byte = _byte_at(data, position)
+        byte = data[position]
         position += 1
         value |= (byte & 0x7F) << shift
         if byte < 0x80:
@@ -132,7 +126,7 @@ def length_reader(what, compact, nullable, short=False):
 
     def read_compact(data, at, end):
         if at < end:
-            length = _byte_at(data, at)
+            length = data[at]
             if 0 < length < 0x80:  # nearly all of them: worth a way of its own
                 return length - 1, at + 1
         return read(data, at, end)
@@ -276,17 +270,11 @@ def _take_text(data, start, end):
 
 
 def _give_text(value):
-    if isinstance(value, str):
-        try:
-            value = value.encode("utf-8")
-        except UnicodeEncodeError:  # half of a surrogate pair
-            return None
-    elif isinstance(value, str):  # Python 2, where it is what a plain literal is
-        try:
-            value.decode("utf-8")
-        except UnicodeDecodeError:
-            return None
-    else:
+    if not isinstance(value, str):
+        return None
+    try:
+        value = value.encode("utf-8")
+    except UnicodeEncodeError:  # half of a surrogate pair
         return None
     return len(value), (value,)
 
@@ -297,7 +285,7 @@ def _take_bytes(data, start, end):
 
 def _give_bytes(value):
     if isinstance(value, (bytearray, memoryview)):
-        value = bytes(value) if isinstance(value, bytearray) else value.tobytes()
+        value = bytes(value)
     return (len(value), (value,)) if isinstance(value, bytes) else None
 
 
@@ -311,14 +299,6 @@ def _give_records(value):
     return _give_bytes(value)
 
 
-def _has_index(value):
-    return hasattr(value, "__index__")
-
-
-# Python 2's struct cuts fractions off, with no more than a warning; 3's refuses them by itself, and faster
-_is_whole = None
-
-
 def _is_bool(value):
     return isinstance(value, bool)
 
@@ -328,16 +308,16 @@ def _is_uuid(value):
 
 
 def _is_number(value):
-    return isinstance(value, float) or isinstance(value, int)
+    return isinstance(value, (float, int))
 
 
 Boolean = Fixed("Boolean", "?", False, _is_bool)
-Int8 = Fixed("Int8", "b", 0, _is_whole)
-Int16 = Fixed("Int16", "h", 0, _is_whole)
-UInt16 = Fixed("UInt16", "H", 0, _is_whole)
-Int32 = Fixed("Int32", "i", 0, _is_whole)
-UInt32 = Fixed("UInt32", "I", 0, _is_whole)
-Int64 = Fixed("Int64", "q", 0, _is_whole)
+Int8 = Fixed("Int8", "b", 0)
+Int16 = Fixed("Int16", "h", 0)
+UInt16 = Fixed("UInt16", "H", 0)
+Int32 = Fixed("Int32", "i", 0)
+UInt32 = Fixed("UInt32", "I", 0)
+Int64 = Fixed("Int64", "q", 0)
 Float64 = Fixed("Float64", "d", 0.0, _is_number)
 # sixteen bytes, as they are on the wire
 Uuid = Fixed("Uuid", "16s", NO_UUID, _is_uuid)

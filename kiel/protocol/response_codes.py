@@ -136,9 +136,6 @@ def _partition(struct: Struct) -> int | None:
 
 
 def _name(kind: str, value: object) -> str:
-    """On Python 2.7, an application's own request may hold a name as UTF-8 bytes."""
-    if isinstance(value, bytes):
-        value = value.decode("utf-8", "replace")
     return "%s %s" % (kind, value)
 
 

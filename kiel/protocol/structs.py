@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kiel.protocol.primitives import Array, Bytes, Nullable, Records
 
@@ -129,21 +129,17 @@ class Struct:
             raise TypeError("%s has no field %s" % (type(self).__name__, ", ".join(sorted(unknown))))
         self.__dict__.update(values)
 
-    if False:  # Type checkers cannot see the attributes that `parts` declares.
+    # Type checkers cannot see the attributes that `parts` declares. At run time, these would slow down every access.
+    if TYPE_CHECKING:
 
-        def __getattr__(self, name: str) -> Any:
-            pass
+        def __getattr__(self, name: str) -> Any: ...
 
-        def __setattr__(self, name: str, value: Any) -> None:
-            pass
+        def __setattr__(self, name: str, value: Any) -> None: ...
 
     def __eq__(self, other: object) -> bool:
         if type(self) is not type(other):
             return NotImplemented
         return all(getattr(self, field.name) == getattr(other, field.name) for field in self.parts)
-
-    def __ne__(self, other: object) -> bool:
-        return not self == other
 
     def __repr__(self) -> str:
         return "%s(%s)" % (type(self).__name__, ", ".join(self._describe_fields()))

@@ -1,3 +1,4 @@
+import argparse
 import json
 import struct
 import subprocess
@@ -7,6 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kiel import Record
+from kiel.cli.commands.records import filters
 from kiel.clients.record_serialization import from_json, loads_utf8, read_with_json, read_with_msgspec, to_json
 from kiel.schemas import exact_json
 
@@ -144,6 +147,8 @@ def test_deep_nesting_has_the_limit_of_json_and_does_not_crash():
     """msgspec needs more stack for each level than json does. A thread with a small stack reaches both limits."""
     program = """
 import threading
+from kiel import Record
+from kiel.cli.commands.records import filters
 from kiel.clients.record_serialization import from_json, read_with_json
 
 def is_read(read, value):
@@ -174,6 +179,14 @@ threading.Thread(target=compare).start()
 def test_no_other_encoding_than_utf8_is_detected(read, value):
     with pytest.raises(ValueError):
         read(value)
+
+
+@pytest.mark.parametrize("encoding, matches", [("utf-8", True), ("utf-8-sig", True), ("utf-16", False)])
+def test_command_searches_only_utf8_values(encoding, matches):
+    parser = argparse.ArgumentParser()
+    filters.add_to(parser)
+    search = filters.Search(parser.parse_args(["--where=id=7"]))
+    assert search.matches(Record("orders", 0, 0, 0, "create", None, '{"id": 7}'.encode(encoding), [])) is matches
 
 
 class Unknown(object):

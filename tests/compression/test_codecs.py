@@ -92,7 +92,7 @@ def test_any_bytes(codec, data):
 @given(data=st.data())
 def test_any_change_of_a_valid_stream(codec, data):
     """Invariant: as above, for bytes that are nearly right, which get deeper into the libraries."""
-    plain = data.draw(st.sampled_from([b"", b"a", b"some text, " * 900, b"\0" * 300000, bytes(bytearray(range(256)))]))
+    plain = data.draw(st.sampled_from([b"", b"a", b"some text, " * 900, b"\0" * 300000, bytes(range(256))]))
     changed = compression.compress(codec, plain, magic=data.draw(st.sampled_from([0, 2])))
     new = st.sampled_from([b"", b"\0", b"\xff", b"\x7f", b"\xff" * 5, b"\x7f\xff\xff\xff"]) | st.binary(max_size=9)
     for _ in range(data.draw(st.integers(1, 4))):
@@ -174,7 +174,7 @@ def test_levels_matter(name, smaller, larger):
 def test_a_library_that_is_missing_is_named(name, module, package, monkeypatch):
     codec = compression.number(name)
     monkeypatch.setitem(sys.modules, module, None)
-    monkeypatch.setattr(lz4_blocks, "_library", None)
+    lz4_blocks.library.cache_clear()
     for call in (
         lambda: compression.check(codec),
         lambda: compression.compress(codec, b"plain"),

@@ -1,7 +1,9 @@
 import binascii
 import os
+import pathlib
 import struct
 
+import cramjam
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -16,15 +18,9 @@ HEADER = binascii.unhexlify("04224d18604082")
 LINKED_HEADER = binascii.unhexlify("04224d184040c0")
 LARGE_BLOCK_HEADER = binascii.unhexlify("04224d18607073")
 END = b"\0" * 4
-
-
-@pytest.fixture(scope="module", autouse=True, params=["cramjam", "lz4"])
-def library(request):
-    pytest.importorskip(request.param)
-    before = lz4_blocks._library
-    lz4_blocks._library = lz4_blocks.CramjamBlocks() if request.param == "cramjam" else lz4_blocks.Lz4Blocks()
-    yield lz4_blocks._library
-    lz4_blocks._library = before
+# lz4.frame.compress() of the package lz4 4.4.5 (liblz4 1.9.4) wrote these, with the options in their names.
+FRAMES = pathlib.Path(__file__).with_name("lz4_frames")
+FRAME_CONTENT = PLAIN[:300] * 1000
 
 
 def frame_of(header, *blocks):
@@ -46,29 +42,19 @@ def test_headers(magic, header):
     assert compression.decompress(LZ4, packed, LIMIT) == PLAIN
 
 
-def frames(plain=PLAIN):
-    frame = pytest.importorskip("lz4.frame")
-    for block_size in (frame.BLOCKSIZE_MAX64KB, frame.BLOCKSIZE_MAX256KB):
-        for checksum in (False, True):
-            for size in (False, True):
-                yield frame.compress(
-                    plain, block_size=block_size, content_checksum=checksum, block_checksum=checksum, store_size=size
-                )
-
-
 def test_frames_that_others_may_write():
     """Linked blocks, larger ones, checksums and the content's size; each also with the wrong header checksum."""
-    from_elsewhere = list(frames())
+    from_elsewhere = [path.read_bytes() for path in FRAMES.glob("*.lz4")]
     assert len({packed[4:6] for packed in from_elsewhere}) == 8
     for packed in from_elsewhere:
-        assert compression.decompress(LZ4, packed, LIMIT) == PLAIN
-        at = 14 if bytearray(packed)[4] & 8 else 6
+        assert compression.decompress(LZ4, packed, LIMIT) == FRAME_CONTENT
+        at = 14 if packed[4] & 8 else 6
         read = []
         for checksum in range(256):
             changed = bytearray(packed)
             changed[at] = checksum
             try:
-                read.append(compression.decompress(LZ4, bytes(changed), LIMIT) == PLAIN)
+                read.append(compression.decompress(LZ4, bytes(changed), LIMIT) == FRAME_CONTENT)
             except exc.ProtocolError:
                 pass
         assert read in ([True, True], [True])
@@ -84,24 +70,27 @@ def test_a_dictionary_is_refused():
 
 @pytest.mark.parametrize("plain", [b"", b"a", PLAIN[:300], PLAIN, os.urandom(70000)], ids=len)
 def test_liblz4_reads_the_frames(plain):
-    frame = pytest.importorskip("lz4.frame")
-    assert frame.decompress(compression.compress(LZ4, plain)) == plain
+    assert bytes(cramjam.lz4.decompress(compression.compress(LZ4, plain))) == plain
     small = plain[: compression.SMALL_BYTES]
-    assert frame.decompress(compression.compressor(LZ4)(small)) == small
+    assert bytes(cramjam.lz4.decompress(compression.compressor(LZ4)(small))) == small
 
 
 def test_linked_blocks_refer_to_uncompressed_blocks():
     noise = os.urandom(66000)
     plain = noise + noise[30000:] + os.urandom(40000) + PLAIN * 2
-    for packed in frames(plain):
-        assert compression.decompress(LZ4, packed, LIMIT) == plain
+    compressor = cramjam.lz4.Compressor(block_linked=True)
+    compressor.compress(plain)
+    packed = bytes(compressor.finish())
+    # The first block is uncompressed, and has 64 KiB.
+    assert packed[7:11] == b"\0\0\x01\x80" and not packed[4] & 0x20
+    assert compression.decompress(LZ4, packed, LIMIT) == plain
 
 
 @pytest.mark.parametrize("length", [1, 13, 14, 15, 268, 269, 270])
-def test_linked_block_follows_a_short_block(library, length):
+def test_linked_block_follows_a_short_block(length):
     # One literal, a match of four bytes that starts in the preceding block, and twelve literals.
     second = b"\x10b\x02\x00\xc0" + b"c" * 12
-    first = library.encoder(None)(b"a" * length)
+    first = lz4_blocks.encoder(None)(b"a" * length)
     packed = frame_of(LINKED_HEADER, first, second)
     assert compression.decompress(LZ4, packed, LIMIT) == b"a" * length + b"babab" + b"c" * 12
     for corrupt in frame_of(HEADER, first, second), frame_of(LINKED_HEADER, first, b"\xf0\xff"):
@@ -109,8 +98,8 @@ def test_linked_block_follows_a_short_block(library, length):
             compression.decompress(LZ4, corrupt, LIMIT)
 
 
-def test_block_size_is_enforced_after_a_frame_with_larger_blocks(library):
-    block = library.encoder(None)(PLAIN)
+def test_block_size_is_enforced_after_a_frame_with_larger_blocks():
+    block = lz4_blocks.encoder(None)(PLAIN)
     decompress = compression.decompressor(LZ4, LIMIT)
     assert decompress(frame_of(LARGE_BLOCK_HEADER, block)) == PLAIN
     with pytest.raises(exc.ProtocolError, match="block size"):
@@ -123,16 +112,30 @@ def test_block_that_resembles_a_size_prefix_is_read_as_a_block():
     assert compression.decompress(LZ4, frame_of(HEADER, b"\xe0" + literals), LIMIT) == literals
 
 
+def test_large_block_that_resembles_a_size_prefix_is_read_as_a_block():
+    """This block overflows the first buffer. cramjam then tries it as a size and a block of 286 literals."""
+    literals = b"\x10\0\0\xf0\xff\x10"
+    block = b"\x6f" + literals + b"\x01\0" + b"\xff" * 270 + b"\0\xc0" + b"c" * 12
+    plain = literals + b"\x10" * (19 + 255 * 270) + b"c" * 12
+    assert compression.decompress(LZ4, frame_of(LARGE_BLOCK_HEADER, block), LIMIT) == plain
+    assert compression.decompressor(LZ4, LIMIT)(frame_of(LARGE_BLOCK_HEADER, block)) == plain
+
+
+def test_block_with_a_size_prefix_is_refused():
+    with pytest.raises(exc.ProtocolError, match="corrupt block"):
+        compression.decompress(LZ4, frame_of(HEADER, bytes(cramjam.lz4.compress_block(b"a" * 100))), LIMIT)
+
+
 def test_wrong_content_size_is_refused():
-    packed = [each for each in frames(b"a") if bytearray(each)[4] & 8][0]
+    header = binascii.unhexlify("04224d18684001000000000000002c")
     with pytest.raises(exc.ProtocolError, match="declares 1 bytes, but holds 0"):
-        compression.decompress(LZ4, packed[:15] + END, LIMIT)
+        compression.decompress(LZ4, header + END, LIMIT)
 
 
 @given(data=st.data(), limit=st.sampled_from([299, 300, LIMIT]))
 def test_decompressor_agrees_with_pieces(data, limit):
     """Invariant: the single-call path returns and raises the same as the general one."""
-    plain = data.draw(st.sampled_from([b"", b"a", PLAIN[:300], bytes(bytearray(range(256))) + PLAIN[:44]]))
+    plain = data.draw(st.sampled_from([b"", b"a", PLAIN[:300], bytes(range(256)) + PLAIN[:44]]))
     packed = compression.compress(LZ4, plain)
     at = data.draw(st.integers(0, len(packed)))
     changed = packed[:at] + data.draw(st.binary(max_size=2)) + packed[at + data.draw(st.integers(0, 2)) :]

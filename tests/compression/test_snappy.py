@@ -4,9 +4,6 @@ import pytest
 
 from kiel import compression, exc
 from kiel.compression import snappy
-from tests.compression import codecs
-
-pytestmark = pytest.mark.skipif("snappy" not in codecs.NAMES, reason="python-snappy isn't installed")
 
 SNAPPY = compression.SNAPPY
 HEADER = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01"

@@ -36,7 +36,7 @@ def library_call(codec, magic):
     if codec == "snappy":
         return snappy, "uncompress"
     if codec == "lz4":
-        return lz4_blocks.library(), "decoder"
+        return lz4_blocks, "decoder"
     if codec == "zstd":
         return zstandard, "ZstdDecompressor"
     return (crc32c, "crc32c") if magic == 2 else (zlib, "crc32")

@@ -89,7 +89,7 @@ def test_what_was_written_is_read(cls, version, data):
 @given(version=st.integers(-1, 5), data=st.binary(max_size=60))
 def test_any_bytes_end_in_a_message_or_a_protocol_error(cls, version, data):
     try:
-        cls.from_bytes(b"\xff\xff" if version < 0 else b"\0" + bytes(bytearray([version])) + data)
+        cls.from_bytes(b"\xff\xff" if version < 0 else b"\0" + bytes([version]) + data)
     except ProtocolError:
         pass
 

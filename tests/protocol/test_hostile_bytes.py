@@ -1,4 +1,5 @@
 import struct
+import tracemalloc
 
 import pytest
 from hypothesis import given
@@ -8,11 +9,6 @@ from kiel.exc import ProtocolError
 from kiel.protocol.conversation import Conversation
 from kiel.protocol.schema import Request
 from tests.support.messages import any_message, messages, messages_at_versions
-
-try:
-    import tracemalloc
-except ImportError:  # Python 2
-    tracemalloc = None
 
 MESSAGES_AT_VERSIONS = messages_at_versions()
 REQUESTS = [cls for cls in messages() if issubclass(cls, Request)]
@@ -61,7 +57,6 @@ def test_any_mutation_of_a_valid_message(data, drawn):
     value_or_error(type(message), data.draw(mutations(message.encode(version))), version)
 
 
-@pytest.mark.skipif(tracemalloc is None, reason="Python 2 can't trace allocations")
 @pytest.mark.parametrize(
     "fill", [b"\x00", b"\x01", b"\x02", b"\x7f", b"\x80", b"\xff", b"\x00\x00\x10\x00", b"\x80\x80\x01"]
 )

@@ -167,7 +167,7 @@ def _message(magic, attributes, offset, timestamp, key, value):
         body = b"".join(
             (rest, key or b"", _NULL if value is None else _LENGTH.pack(len(value)), value or b"")
         )  # fmt: skip
-        return _MESSAGE_START.pack(offset, len(body) + 4, zlib.crc32(body) & 0xFFFFFFFF) + body
+        return _MESSAGE_START.pack(offset, len(body) + 4, zlib.crc32(body)) + body
     except struct.error as error:
         raise exc.ProtocolError("cannot encode the message: %s" % error)
 

@@ -1,12 +1,10 @@
 """What reads and writes records: the compiled implementation where there is one, else the one in Python.
 
 ``implementation`` says which: "compiled" or "pure". The environment variable KIEL_PURE=1 asks for the latter. ``hint``
-is what a user may do about it, or None: on Python 2.7 there is no other. ``is_fallback`` is true if Python 3 could not
-load the compiled one.
+is what a user may do about it, or None. ``is_fallback`` is true if the compiled one could not be loaded.
 """
 
 import os
-import sys
 
 is_fallback = False
 if os.environ.get("KIEL_PURE", "0") in ("", "0"):
@@ -32,7 +30,7 @@ if os.environ.get("KIEL_PURE", "0") in ("", "0"):
         implementation = "compiled"
     except ImportError:
         implementation = "pure"
-        is_fallback = sys.version_info >= (3,)
+        is_fallback = True
 else:
     implementation = "pure"
 

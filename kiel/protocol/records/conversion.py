@@ -2,20 +2,18 @@
 
 from typing import Any
 
-lazy from _typeshed import MaybeNone
-
 # With two items, these would unpack like a (name, value) pair.
 _NOT_PAIRS = str, bytes, bytearray, dict, set, frozenset
 
 
-def to_bytes(data: object, what: str = "a key") -> bytes | MaybeNone:
+def to_bytes(data: object, what: str = "a key") -> bytes | Any:
     """Return a string as UTF-8, a bytes-like object as bytes, and None as None. Raise TypeError about `what`."""
     if data is None or type(data) is bytes:
         return data
     if isinstance(data, str):
         return data.encode("utf-8")
     if isinstance(data, (bytes, bytearray, memoryview)):
-        return bytes(data.tobytes() if isinstance(data, memoryview) else data)
+        return bytes(data)
     raise TypeError("%s must be a string, bytes, a bytearray or None, not %s" % (what, type(data).__name__))
 
 

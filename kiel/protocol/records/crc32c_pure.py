@@ -10,8 +10,6 @@ CRC-32C is a "reflected" one: the lowest bit of the first byte is the highest po
 taken as the lowest byte of the integer, and the first bits of the data are its lowest bits.
 """
 
-
-
 _POLYNOMIAL = 0x82F63B78  # without x**32; the highest bit is x**0
 _ONE = 0x80000000  # the polynomial 1, as a remainder
 
@@ -64,7 +62,7 @@ def crc32c(data, value=0):
 
 
 def _fold(piece, state):
-    number, length = _to_integer(piece) ^ state, len(piece) * 8
+    number, length = int.from_bytes(piece, "little") ^ state, len(piece) * 8
     for folded, bits in _FOLDED:
         if length > folded:
             first_length = length - folded
@@ -74,11 +72,4 @@ def _fold(piece, state):
             for bit in bits:
                 number ^= first << shift + bit
             length = folded
-    return _to_bytes(number, length // 8)
-
-
-def _to_integer(data):
-    return int.from_bytes(data, "little")
-
-def _to_bytes(number, size):
-    return number.to_bytes(size, "little")
+    return number.to_bytes(length // 8, "little")

@@ -141,7 +141,7 @@ class MessageSet(object):
             return _decode(data, start, self.magic, self.count, 0, False)[0]
         fields = _FIELDS[self.magic]
         _, _, crc, _, timestamp, key_size = fields.unpack_from(data, start)
-        if key_size < -1 or zlib.crc32(data[start + CRC_FROM : end]) & 0xFFFFFFFF != crc:
+        if key_size < -1 or zlib.crc32(data[start + CRC_FROM : end]) != crc:
             return None
         value_at = start + fields.size + max(key_size, 0) + _LENGTH.size
         if value_at > end or _LENGTH.unpack_from(data, value_at - _LENGTH.size)[0] != end - value_at:
@@ -225,7 +225,7 @@ class MessageSet(object):
         for position in range(self._start + CRC_FROM, end, _MOST_BYTES):
             value = zlib.crc32(data[position : min(position + _MOST_BYTES, end)], value)
             yield
-        if value & 0xFFFFFFFF != crc:
+        if value != crc:
             raise _wrong_crc(self.last_offset, self._start, crc, value)
 
     def _error(self, reason):
@@ -262,7 +262,7 @@ def _decode(data, position, magic, count, shift, is_checked):
         end = position + LENGTH_FROM + length
         if not is_checked:
             found = crc32(data[position + CRC_FROM : end])
-            if found != crc and found & 0xFFFFFFFF != crc:  # Python 2 gives it a sign
+            if found != crc:
                 raise _wrong_crc(offset + shift, position, crc, found)
         at = position + key_at
         if size == -1:
@@ -289,7 +289,7 @@ def _decode(data, position, magic, count, shift, is_checked):
 
 
 def _wrong_crc(offset, position, crc, found):
-    return _error(offset, position, "checksum mismatch: stored 0x%08x, computed 0x%08x" % (crc, found & 0xFFFFFFFF))
+    return _error(offset, position, "checksum mismatch: stored 0x%08x, computed 0x%08x" % (crc, found))
 
 
 def _error(offset, position, reason):

@@ -420,7 +420,7 @@ def murmur2(data):
     for word in struct.unpack_from("<%dI" % words, data):
         word = word * _MULTIPLIER & _MASK
         result = (result * _MULTIPLIER ^ (word ^ word >> 24) * _MULTIPLIER) & _MASK
-    rest = bytearray(data[words * 4:])
+    rest = data[words * 4:]
     if rest:
         for index, octet in enumerate(rest):
             result ^= octet << 8 * index

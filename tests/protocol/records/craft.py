@@ -3,7 +3,7 @@
 import struct
 import zlib
 
-from kiel import compression, exc
+from kiel import compression
 from kiel.protocol import records
 from kiel.protocol.primitives import Span
 from kiel.protocol.records import crc32c_pure, varints
@@ -75,15 +75,8 @@ def wrapper(inside, offset, magic=1, codec=compression.GZIP, attributes=0, **opt
 
 
 def codecs(magic=2):
-    """The numbers of the codecs that records of that format can have, and that can be used here."""
-    found = []
-    for codec in range(5 if magic == 2 else 4):
-        try:
-            compression.check(codec)
-        except (exc.UnsupportedCodecError, exc.MissingDependencyError):
-            continue
-        found.append(codec)
-    return found
+    """The numbers of the codecs that records of that format can have."""
+    return list(range(5 if magic == 2 else 4))
 
 
 # (magic, codec) of all that can be written here.

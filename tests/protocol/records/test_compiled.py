@@ -6,7 +6,6 @@ import sys
 import sysconfig
 
 import pytest
-import six
 
 from kiel.protocol import compiled_codec, records
 
@@ -22,7 +21,6 @@ def test_checks_run_with_the_compiled_implementation():
 
 @pytest.mark.release
 @pytest.mark.timeout(600)
-@pytest.mark.skipif(six.PY2, reason="it is for Python 3")
 @pytest.mark.parametrize("selection", [
     pytest.param(["-m", "not (release or soak or kafka)", "--ignore=tests/protocol/test_messages.py"], id="short"),
     pytest.param(["-m", "not release"], id="full", marks=pytest.mark.soak),

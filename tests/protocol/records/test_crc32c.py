@@ -5,7 +5,6 @@ import subprocess
 import sys
 
 import pytest
-import six
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -24,8 +23,8 @@ both = pytest.mark.parametrize("checksum", [crc32c.crc32c, crc32c_pure.crc32c], 
         # RFC 3720 (iSCSI), B.4
         (b"\x00" * 32, 0x8A9136AA),
         (b"\xff" * 32, 0x62A8AB43),
-        (bytes(bytearray(range(32))), 0x46DD794E),
-        (bytes(bytearray(reversed(range(32)))), 0x113FDB5C),
+        (bytes(range(32)), 0x46DD794E),
+        (bytes(reversed(range(32))), 0x113FDB5C),
     ],
 )
 def test_known_vectors(checksum, data, expected):
@@ -38,7 +37,7 @@ FOLDS = [length + more for length in (36, 68, 132, 260, 1028, 8196, 16388, 32776
 
 @pytest.mark.parametrize("length", FOLDS)
 def test_folding_is_the_table(length):
-    data = bytes(bytearray((index * 7 + (index >> 8)) & 255 for index in range(length)))
+    data = bytes((index * 7 + (index >> 8)) & 255 for index in range(length))
     expected = crc32c_pure._by_table(data, 0xFFFFFFFF) ^ 0xFFFFFFFF
     assert crc32c_pure.crc32c(data) == expected
     assert crc32c.crc32c(data) == expected
@@ -85,10 +84,8 @@ def without_extension(monkeypatch):
     return runpy.run_path(os.path.splitext(crc32c.__file__)[0] + ".py")
 
 
-@pytest.mark.skipif(six.PY2, reason="google-crc32c is installed only on Python 3")
 @pytest.mark.parametrize("kind", [bytes, bytearray, memoryview])
 def test_library_replaces_the_extension(monkeypatch, kind):
-    pytest.importorskip("google_crc32c.cext")
     checksum = without_extension(monkeypatch)["crc32c"]
     assert checksum is not crc32c_pure.crc32c
     assert checksum(kind(b"6789"), checksum(kind(b"12345"))) == 0xE3069283
@@ -98,25 +95,5 @@ def test_python_replaces_a_library_without_its_extension(monkeypatch, recwarn):
     for name in "google_crc32c", "google_crc32c.cext":
         monkeypatch.delitem(sys.modules, name, raising=False)
     monkeypatch.setitem(sys.modules, "google_crc32c._crc32c", None)
-    monkeypatch.setitem(sys.modules, "crc32c", None)
     assert without_extension(monkeypatch)["crc32c"] is crc32c_pure.crc32c
     assert not recwarn.list
-
-
-@pytest.mark.skipif(six.PY3, reason="only Python 2.7 uses the crc32c package")
-@pytest.mark.parametrize(
-    "source, is_used",
-    [
-        ("def crc32c(data, value=0): return reference(data, value)", True),
-        ("def crc32(data, value=0): return reference(data, value)", False),
-        ("def crc32c(data): return reference(data)", False),
-        ("def crc32c(data, value=0): return reference(data)", False),
-        ("raise RuntimeError('unsupported processor')", False),
-    ],
-)
-def test_crc32c_package_is_used_only_if_it_works(tmpdir, source, is_used):
-    tmpdir.join("crc32c.py").write("from kiel.protocol.records.crc32c_pure import crc32c as reference\n" + source)
-    program = "from kiel.protocol.records.crc32c import crc32c; print(crc32c.__module__)"
-    environment = dict(os.environ, PYTHONPATH=os.pathsep.join([str(tmpdir), ROOT]))
-    module = subprocess.check_output([sys.executable, "-c", program], env=environment).strip()
-    assert module == ("crc32c" if is_used else crc32c_pure.__name__)

@@ -5,7 +5,7 @@ console producer and the broker of each version, and makes them anew (it takes J
 """
 import pytest
 
-from kiel import compression, exc
+from kiel import compression
 from tests.support import log_files
 from tests.support.consoles import batches
 
@@ -49,12 +49,9 @@ def test_a_logs_headers_tell_its_formats(version):
 
 
 def records_of(batch):
-    """[(offset, timestamp, key, value)]; skips the test if the codec's library isn't installed."""
+    """[(offset, timestamp, key, value)]"""
     found = []
-    try:
-        for columns in batch.columns():
-            if columns is not None:
-                found += zip(columns.offsets, columns.timestamps, columns.keys, columns.values)
-    except exc.MissingDependencyError as error:
-        pytest.skip(str(error))
+    for columns in batch.columns():
+        if columns is not None:
+            found += zip(columns.offsets, columns.timestamps, columns.keys, columns.values)
     return found

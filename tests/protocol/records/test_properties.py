@@ -14,9 +14,7 @@ from tests.support.messages import CHARACTERS
 
 pytestmark = pytest.mark.slow
 
-ALLOWED = (
-    exc.ProtocolError, exc.UnsupportedCodecError, exc.UnsupportedVersionError, exc.MissingDependencyError,
-)  # fmt: skip
+ALLOWED = (exc.ProtocolError, exc.UnsupportedCodecError, exc.UnsupportedVersionError)
 
 contents = st.one_of(st.none(), st.just(b""), st.just(b"x"), st.binary(max_size=300))
 # Those of a batch are told by how far they are from its first, which has to fit into 64 bits.

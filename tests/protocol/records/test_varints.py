@@ -25,12 +25,12 @@ from kiel.protocol.records import varints
 )
 def test_known_encodings(number, encoded):
     assert varints.encode(number) == encoded
-    assert varints.decode(bytearray(encoded), 0, varints.INT64_BYTES) == (number, len(encoded))
+    assert varints.decode(encoded, 0, varints.INT64_BYTES) == (number, len(encoded))
 
 
 @given(st.integers(-(2**63), 2**63 - 1), st.binary(max_size=3))
 def test_every_integer_of_64_bits_comes_back(number, before):
-    octets = bytearray(before + varints.encode(number) + b"\xff")
+    octets = before + varints.encode(number) + b"\xff"
     assert varints.decode(octets, len(before), varints.INT64_BYTES) == (number, len(octets) - 1)
 
 
@@ -45,9 +45,9 @@ def test_every_integer_of_64_bits_comes_back(number, before):
 )
 def test_too_long_is_an_error(encoded, most):
     with pytest.raises(exc.ProtocolError):
-        varints.decode(bytearray(encoded + b"\0" * 10), 0, most)
+        varints.decode(encoded + b"\0" * 10, 0, most)
 
 
 def test_the_end_of_the_bytes_is_an_index_error():
     with pytest.raises(IndexError):
-        varints.decode(bytearray(b"\x80"), 0)
+        varints.decode(b"\x80", 0)
