@@ -1,4 +1,4 @@
-"""Typed keys and values: JSON models, and Avro, Protobuf and JSON Schema with a Schema Registry (Python 3.8+)."""
+"""Typed keys and values: JSON models, and Avro, Protobuf and JSON Schema with a Schema Registry."""
 
 from kiel.schemas.avro import Avro
 from kiel.schemas.json_formats import Json, JsonSchema

@@ -18,7 +18,6 @@ from kiel.schemas.base_format import (
     Register,
     RegistryFormat,
     Strategy,
-    T,
     Write,
     json_source,
     mismatch,
@@ -38,7 +37,7 @@ _encode_plain = json.JSONEncoder(separators=(",", ":"), allow_nan=False, check_c
 _encode_any = json.JSONEncoder(separators=(",", ":"), allow_nan=False, default=model_adapters.jsonable).encode
 
 
-class Json(Format[T]):
+class Json[T](Format[T]):
     """Plain JSON, without a registry or a prefix.
 
     :param model: a pydantic 2 model, a msgspec Struct or a dataclass. It validates values in both directions
@@ -75,7 +74,7 @@ class Json(Format[T]):
         return decode
 
 
-class JsonSchema(RegistryFormat[T]):
+class JsonSchema[T](RegistryFormat[T]):
     """JSON that is validated in both directions, by draft 7 unless ``$schema`` names another.
 
     The arguments are those of :class:`Avro`. A reference's name is its ``$ref``, and the record name is the ``title``.

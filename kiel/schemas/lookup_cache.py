@@ -8,7 +8,7 @@ import asyncio
 import math
 import random
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Any, TypeVar
+from typing import Any
 
 from kiel import backoff, clock, futures
 from kiel.exc import KielError, SchemaError, SchemaMismatchError
@@ -22,8 +22,7 @@ REFUSAL_SECONDS = 30.0
 # Beyond this many unresolved lookups, refused and abandoned ones are evicted.
 MAX_UNRESOLVED = 1024
 
-T = TypeVar("T")
-Operation = Callable[[], Awaitable[T]]
+type Operation[T] = Callable[[], Awaitable[T]]
 
 
 class RegistryUnavailable(KielError):
@@ -47,7 +46,9 @@ class UnknownSchemaId(NotRegistered):
 class SchemaLookup:
     """One unresolved lookup. ``refusal`` is its permanent error, or None."""
 
-    def __init__(self, what: str, operation: Operation[T], missing_seconds: float, store: Callable[[T], None]) -> None:
+    def __init__[T](
+        self, what: str, operation: Operation[T], missing_seconds: float, store: Callable[[T], None]
+    ) -> None:
         self._what = what
         self._operation = operation
         self._missing_left = missing_seconds
@@ -134,7 +135,7 @@ class LookupCache:
         self._unresolved: dict[Hashable, SchemaLookup] = {}
         self._evict_at = MAX_UNRESOLVED
 
-    def get(self, key: Hashable, what: str, operation: Operation[T], missing_seconds: float = 0) -> T:
+    def get[T](self, key: Hashable, what: str, operation: Operation[T], missing_seconds: float = 0) -> T:
         """Return the result, or raise NotReady or the refusal. `what` names the result in messages."""
         if key in self._results:
             return self._results[key]

@@ -11,7 +11,9 @@ import uuid
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from kiel import libraries, settings
+lazy import msgspec
+
+from kiel import settings
 from kiel.exc import ConfigurationError
 from kiel.schemas.model_introspection import Hint, annotations_of, layout_of, serialized
 from kiel.schemas.pydantic_adapter import PydanticAdapter
@@ -119,8 +121,6 @@ class ModelAdapter:
         self.display = adapter.display
 
     def _use_msgspec(self) -> None:
-        with libraries.required("msgspec"):
-            import msgspec
         try:
             self.from_json = msgspec.json.Decoder(self._type).decode
         except TypeError:

@@ -6,10 +6,11 @@ import datetime
 import decimal
 import functools
 import itertools
-import sys
 import typing
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
+
+lazy import msgspec
 
 # Serialization drops the classes of nested instances, which select union branches. So a serialized value is passed on
 # with its source: the object that it was made from, or None if that is unknown. OWN marks a value that needs no source.
@@ -50,7 +51,7 @@ def _record_name(kind: Any) -> str:
 
 
 def _pydantic_fields(kind: type) -> dict[str, Any] | None:
-    return getattr(kind, "model_fields", None) or getattr(kind, "__pydantic_fields__", None)
+    return getattr(kind, "__pydantic_fields__", None)
 
 
 @functools.lru_cache(maxsize=1024)
@@ -114,7 +115,7 @@ def serialized(value: Any, source: Any = OWN) -> tuple[Any, Any]:
         return kind.__pydantic_serializer__.to_python(value, by_alias=True, warnings=False), value
     fields = {name: getattr(value, attribute) for name, attribute in layout.attributes.items()}
     if layout.library == "msgspec":
-        unset = sys.modules["msgspec"].UNSET
+        unset = msgspec.UNSET
         for name in [name for name, each in fields.items() if each is unset]:
             del fields[name]
         for tag_field in layout.derived:
@@ -255,7 +256,7 @@ def _is_mapping(kind: object) -> bool:
 
 def _members(annotation: Any) -> Iterator[Any]:
     name = type(annotation).__name__
-    if typing.get_origin(annotation) is typing.Union or name == "UnionType":
+    if typing.get_origin(annotation) is typing.Union:
         inner = list(typing.get_args(annotation))
     elif hasattr(annotation, "__metadata__"):  # Annotated
         inner = [annotation.__origin__]

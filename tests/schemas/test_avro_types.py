@@ -123,7 +123,7 @@ async def test_model_annotations_determine_python_type(registry, define):
 @async_test
 async def test_out_of_range_date_is_rejected_instead_of_read_as_seconds(registry):
     data = await encode(Avro(registry, record("R", day=logical("int", "date"))), {"day": 35 * 86400})
-    with pytest.raises(kiel.SchemaMismatchError, match=r"field day: .*Union\[date, int\]"):
+    with pytest.raises(kiel.SchemaMismatchError, match=r"field day: .*use date \| int"):
         await decode(Avro(registry, model=base_model("R", day=datetime.date)), data)
 
 

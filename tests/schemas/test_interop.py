@@ -3,7 +3,6 @@
 import asyncio
 import datetime
 import json
-import sys
 import uuid
 
 import pytest
@@ -17,7 +16,6 @@ from tests.support.schemas import ORDER, TIMESTAMP, decode, encode, framed, nest
 pytestmark = [
     pytest.mark.release,
     pytest.mark.kafka,
-    pytest.mark.skipif(sys.version_info < (3, 10), reason="confluent-kafka's serializers need Python 3.10"),
     pytest.mark.filterwarnings("ignore::DeprecationWarning"),
 ]
 NOON = datetime.datetime(2024, 5, 6, 12, tzinfo=datetime.timezone.utc)

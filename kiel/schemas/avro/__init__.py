@@ -7,12 +7,12 @@ from kiel import settings
 from kiel.schemas import json_comments
 from kiel.schemas.avro import reading, value_checks
 from kiel.schemas.avro.schema import PRIMITIVES, AvroSchema, codec, defined_name
-from kiel.schemas.base_format import Read, References, Register, RegistryFormat, Strategy, T, Write, json_source
+from kiel.schemas.base_format import Read, References, Register, RegistryFormat, Strategy, Write, json_source
 from kiel.schemas.model_adapters import ModelAdapter
 from kiel.schemas.registry import Registry, ResolvedSchema
 
 
-class Avro(RegistryFormat[T]):
+class Avro[T](RegistryFormat[T]):
     """Avro keys or values. Pass it as a serializer, a deserializer or both.
 
     :param schema: JSON text or its parsed form; for a consumer, the reader schema. Without it, consumers use each

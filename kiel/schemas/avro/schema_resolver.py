@@ -147,7 +147,7 @@ class SchemaResolver:
             if result is value:
                 # pydantic would take a number as seconds.
                 name = logical.python.__name__
-                raise FieldError(f"a {name} cannot hold this {logical.name}; use Union[{name}, {underlying.__name__}]")
+                raise FieldError(f"a {name} cannot hold this {logical.name}; use {name} | {underlying.__name__}")
             return result
 
         return read
