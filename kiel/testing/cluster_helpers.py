@@ -6,15 +6,10 @@ import os
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import (
-    Any,
-    ContextManager,
-    Literal,
-    Self,
-)
+from contextlib import AbstractContextManager
+from typing import Any, Literal, Self
 lazy from datetime import datetime
 
-import six
 from tornado import gen
 from tornado.concurrent import Future
 
@@ -229,7 +224,7 @@ class ClusterHelpers:
             )
             return _blocking(collect) if may_wait else collect()
 
-    def _scan(self, topic: str, isolation_level: str) -> ContextManager[Iterator[Record]]:
+    def _scan(self, topic: str, isolation_level: str) -> AbstractContextManager[Iterator[Record]]:
         """Provide a topic's raw records. Those of one partition are in order."""
         raise NotImplementedError
 
@@ -322,10 +317,18 @@ def _encode(
             int(time.time() * 1000) if timestamp is None else record_timestamp(timestamp),
             None if key is None else partitioner.encode_key(key)[0],
             None if message is None else _serialize(message, serializer, topic, False),
-            [(six.ensure_text(name), value) for name, value in to_headers(headers or ())] or None,
+            _checked_headers(headers) or None,
         )
     except (TypeError, ValueError) as error:
         raise ConfigurationError("cannot encode the record: %s" % error)
+
+
+def _checked_headers(headers: Any) -> list[tuple[str, bytes | None]]:
+    pairs = to_headers(headers or ())
+    for name, _ in pairs:
+        if not isinstance(name, str):
+            raise TypeError("a header name must be a string, not %s" % type(name).__name__)
+    return pairs
 
 
 def _serialize(value: Any, serializer: Callable[[Any], Any], topic: str, is_key: bool) -> Any:

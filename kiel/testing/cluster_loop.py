@@ -5,7 +5,6 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-import six
 from tornado import gen
 from tornado.ioloop import IOLoop
 
@@ -45,14 +44,13 @@ class LoopThread:
         self._lock = threading.Lock()
         self._is_stopped = False
         started: Any = concurrent.futures.Future()
-        self._thread = threading.Thread(target=self._run, args=(started,), name="kiel-testing")
-        self._thread.daemon = True
+        self._thread = threading.Thread(target=self._run, args=(started,), name="kiel-testing", daemon=True)
         self._thread.start()
         self._loop = started.result()
 
     def _run(self, started: Any) -> None:
         try:
-            loop = IOLoop(make_current=six.PY2)
+            loop = IOLoop(make_current=False)
         except Exception as error:
             started.set_exception(error)
             return

@@ -3,7 +3,7 @@
 import collections
 import errno
 import socket
-from typing import Any
+from typing import Any, NamedTuple
 
 from tornado import gen
 from tornado.concurrent import is_future
@@ -20,19 +20,16 @@ lazy from kiel.protocol.schema import Request
 lazy from kiel.testing.state.cluster import ClusterState
 
 
-class SeenRequest(collections.namedtuple("SeenRequest", "broker_id api_key api timestamp")):
+class SeenRequest(NamedTuple):
     """A request received by an EmbeddedCluster broker. `api` is the name of `api_key`.
 
     `timestamp` is in milliseconds on a monotonic clock, so only differences are meaningful.
     """
 
-    __slots__ = ()
-
-    if False:  # The types of the fields; Python 2.7 has no typing.NamedTuple.
-        broker_id: int = 0
-        api_key: int = 0
-        api: str = ""
-        timestamp: float = 0.0
+    broker_id: int
+    api_key: int
+    api: str
+    timestamp: float
 
 
 class FaultPlan:

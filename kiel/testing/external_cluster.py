@@ -1,4 +1,4 @@
-"""The ``kiel_cluster`` fixture on a real cluster (``pytest --kiel-brokers``). It needs Admin, and so Python 3."""
+"""The ``kiel_cluster`` fixture on a real cluster (``pytest --kiel-brokers``)."""
 
 import contextlib
 import itertools

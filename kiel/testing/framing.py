@@ -1,45 +1,29 @@
 """Request and response headers on the broker's side."""
 
-import collections
 import struct
-from typing import TYPE_CHECKING
+from typing import Any, NamedTuple
 
 from kiel.exc import ProtocolError
 from kiel.protocol.compiled_codec import compile_plan
 from kiel.protocol.primitives import read_uvarint
+lazy from kiel.protocol.schema import Request, Response
+lazy from kiel.testing.server import BrokerServer
 
-if TYPE_CHECKING:
-    from typing import Any, Dict, Generic, Optional, Tuple, Type, TypeVar  # noqa: F401
 
-    from kiel.protocol.schema import Request, Response
-    from kiel.testing.server import BrokerServer
+class Call[Body: Request](NamedTuple):
+    """A received request. `connection` numbers the broker's connections from 1.
 
-    Body = TypeVar("Body", bound=Request, covariant=True)
+    `body` is None for an ApiVersions request in an unsupported version.
+    """
 
-    class Call[Body: Request]:
-        """The named tuple below, with the class of its request as a type parameter."""
+    api: str
+    version: int
+    body: Body
+    time: float
+    connection: int
+    correlation_id: int
+    client_id: str | None
 
-        def __init__(
-            self,
-            api: str,
-            version: int,
-            body: Body,
-            time: float,
-            connection: int,
-            correlation_id: int,
-            client_id: str | None,
-        ) -> None:
-            self.api = api
-            self.version = version
-            self.body = body
-            self.time = time
-            self.connection = connection
-            self.correlation_id = correlation_id
-            self.client_id = client_id
-else:
-    # A received request. `connection` numbers the broker's connections from 1. `body` is None for an ApiVersions
-    # request in an unsupported version.
-    Call = collections.namedtuple("Call", "api version body time connection correlation_id client_id")
 
 _HEADER = struct.Struct(">hhih")
 # The API, version and correlation id of the request with which kiel recognizes brokers before Kafka 0.10

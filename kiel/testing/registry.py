@@ -7,7 +7,6 @@ import re
 import uuid
 from typing import Any
 
-import six
 from tornado import gen, httpserver, netutil, web
 
 from kiel import settings
@@ -145,7 +144,7 @@ class EmbeddedRegistry:
 
     def __init__(self, auth: Any = None, ssl_options: Any = None) -> None:
         if isinstance(auth, (tuple, list)):
-            auth = "Basic " + base64.b64encode(six.ensure_binary(":".join(auth))).decode()
+            auth = "Basic " + base64.b64encode(":".join(auth).encode()).decode()
         elif auth is not None:
             auth = "Bearer " + settings.secret("auth", auth)
         self._state = RegistryState(auth)

@@ -1,7 +1,6 @@
 """The `configs` argument of EmbeddedCluster, the pytest plugin and the standalone cluster."""
 
 import pytest
-import six
 
 from kiel.exc import ConfigurationError
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
@@ -150,7 +149,6 @@ def test_method_marker_extends_the_configs_of_the_class_marker(suite):
     suite.runpytest_subprocess(path).assert_outcomes(passed=1)
 
 
-@pytest.mark.skipif(six.PY2, reason="--kiel-brokers needs Admin")
 def test_real_cluster_skips_compaction_and_other_configs(suite):
     with EmbeddedCluster(configs={"num.partitions": 2, "log.cleanup.policy": "compact"}) as target:
         result = suite.runpytest_subprocess("-rs", "--kiel-brokers", target.bootstrap)

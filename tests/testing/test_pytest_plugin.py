@@ -1,5 +1,4 @@
 import pytest
-import six
 
 from kiel.testing import EmbeddedCluster
 from tests.support.embedded import ROOT
@@ -43,7 +42,7 @@ def plugin(testdir, pytestconfig, monkeypatch):
 def test_the_fixture(testdir):
     testdir.makepyfile(SUITE)
     result = testdir.runpytest_subprocess("-v")
-    result.assert_outcomes(passed=3, **{"errors" if pytest.__version__ >= "6" else "error": 1})
+    result.assert_outcomes(passed=3, errors=1)
     result.stdout.fnmatch_lines(["*ConfigurationError: brokers *1000*"])
 
 
@@ -52,7 +51,6 @@ def test_the_fixture_and_its_marker_are_listed(testdir):
     testdir.runpytest_subprocess("--markers").stdout.fnmatch_lines(["@pytest.mark.kiel_cluster(brokers=1*"])
 
 
-@pytest.mark.skipif(six.PY2, reason="--kiel-brokers needs Admin")
 def test_kiel_brokers_skips_faults_and_deletes_only_its_own_topics(testdir):
     testdir.makepyfile(
         """

@@ -44,6 +44,6 @@ _FAMILIES = (
 )
 _APIS: list[Api] = [api for family in _FAMILIES for api in family.APIS]
 
-REQUESTS: dict[int | None, type[Request]] = {request.key: request for request, _, _ in _APIS}
+REQUESTS: dict[int, type[Request]] = {request.key: request for request, _, _ in _APIS if request.key is not None}
 VERSIONS = {str(request.api): (request.versions[0], highest) for request, highest, _ in _APIS}
 HANDLERS = {request.api: handler for request, _, handler in _APIS}

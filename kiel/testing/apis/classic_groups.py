@@ -1,7 +1,6 @@
 """The classic group protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and DescribeGroups."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from tornado.concurrent import Future
 
@@ -20,10 +19,8 @@ lazy from kiel.testing.framing import Call
 lazy from kiel.testing.state.cluster import BrokerNode, ClusterState
 lazy from kiel.testing.state.errors import InjectedError
 
-R = TypeVar("R", bound="Response")
 
-
-def _deferred[R: "Response"](response_class: type[R], **defaults: object) -> tuple[Future[R], Callable[..., None]]:
+def _deferred[R: Response](response_class: type[R], **defaults: object) -> tuple[Future[R], Callable[..., None]]:
     """Return a Future of a response, and the callback that resolves it from the response's fields."""
     future: Future[R] = Future()
     return future, lambda **fields: futures.resolve(future, response_class(**dict(defaults, **fields)))

@@ -28,7 +28,9 @@ EARLIEST_LOCAL = -4
 
 
 @gen.coroutine
-def handle_fetch(broker: BrokerNode, call: Call[FetchRequest], error: InjectedError) -> Generator[Any, Any]:
+def handle_fetch(
+    broker: BrokerNode, call: Call[FetchRequest], error: InjectedError
+) -> Generator[Any, Any, fetch.FetchResponse]:
     """Respond once there is an error or `min_bytes` of records, or after `max_wait_ms`."""
     deadline = clock.now() + call.body.max_wait_ms / 1000.0
     try:

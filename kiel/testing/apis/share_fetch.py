@@ -17,7 +17,7 @@ lazy from kiel.protocol.share_acknowledge import (
     ShareAcknowledgeRequest,
     ShareAcknowledgeResponse,
 )
-lazy from kiel.protocol.share_fetch import ShareFetchRequest
+lazy from kiel.protocol.share_fetch import ShareFetchRequest, ShareFetchResponse
 lazy from kiel.testing.framing import Call
 lazy from kiel.testing.state.cluster import BrokerNode
 lazy from kiel.testing.state.errors import InjectedError
@@ -95,7 +95,7 @@ def _named(request: ShareRequest) -> list[tuple[Key, list[AcknowledgementBatch]]
     ]
 
 
-def _session(broker: BrokerNode, call: Call[ShareRequest], error: InjectedError) -> BrokerShareSession:
+def _session[R: ShareRequest](broker: BrokerNode, call: Call[R], error: InjectedError) -> BrokerShareSession:
     """Return the request's session, with its epoch advanced, or raise ApiError."""
     request = call.body
     code = error.request_code
@@ -139,7 +139,9 @@ def _response(
 
 
 @gen.coroutine
-def handle_share_fetch(broker: BrokerNode, call: Call[ShareFetchRequest], error: InjectedError) -> Generator[Any, Any]:
+def handle_share_fetch(
+    broker: BrokerNode, call: Call[ShareFetchRequest], error: InjectedError
+) -> Generator[Any, Any, ShareFetchResponse]:
     request = call.body
     deadline = clock.now() + call.body.max_wait_ms / 1000.0
     try:
@@ -148,7 +150,7 @@ def handle_share_fetch(broker: BrokerNode, call: Call[ShareFetchRequest], error:
         return request.response(error_code=refusal.code, error_message=refusal.message)
     acknowledged = session.acknowledge(request, error)
     forgotten = {(topic.topic_id, each) for topic in request.forgotten_topics_data for each in topic.partitions}
-    keys = collections.OrderedDict.fromkeys(list(session.partitions) + [key for key, _ in _named(request)])
+    keys = dict.fromkeys(list(session.partitions) + [key for key, _ in _named(request)])
     session.partitions = collections.deque(key for key in keys if key not in forgotten)
     if request.share_session_epoch == CLOSE:
         session.close()

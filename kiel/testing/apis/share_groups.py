@@ -2,7 +2,7 @@
 
 import itertools
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from kiel.protocol import alter_share_group_offsets as alter
 from kiel.protocol import delete_share_group_offsets as delete
@@ -23,8 +23,7 @@ lazy from kiel.testing.framing import Call
 lazy from kiel.testing.state.cluster import BrokerNode, ClusterState
 lazy from kiel.testing.state.errors import InjectedError
 
-R = TypeVar("R", bound="Request")
-type Handler = Callable[[BrokerNode, Call[R], InjectedError], Response]
+type Handler[R: Request] = Callable[[BrokerNode, Call[R], InjectedError], Response]
 
 
 def share_group(cluster: ClusterState, name: str, create: bool = False, must_be_empty: bool = False) -> ShareGroup:
@@ -36,7 +35,7 @@ def share_group(cluster: ClusterState, name: str, create: bool = False, must_be_
     return group
 
 
-def _at_coordinator[R: "Request"](operation: Callable[[ClusterState, Call[R]], dict[str, Any]]) -> Handler[R]:
+def _at_coordinator[R: Request](operation: Callable[[ClusterState, Call[R]], dict[str, Any]]) -> Handler[R]:
     """Return the handler of a request for one group. `operation` returns the response's fields."""
 
     def handle(broker: BrokerNode, call: Call[R], error: InjectedError) -> Response:

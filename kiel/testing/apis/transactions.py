@@ -26,7 +26,7 @@ lazy from kiel.testing.state.errors import InjectedError
 BUMPS_EPOCH = 5
 
 
-def _for_version(code: int, call: Call[Request]) -> int:
+def _for_version[R: Request](code: int, call: Call[R]) -> int:
     """Replace PRODUCER_FENCED in versions that predate it (KIP-588)."""
     is_old = call.version < (4 if call.api == "init_producer_id" else 2)
     return codes.INVALID_PRODUCER_EPOCH if is_old and code == codes.PRODUCER_FENCED else code

@@ -119,10 +119,10 @@ def filtered(data: bytes, offsets: Container[int], delete_horizon: int | None) -
 def _encoded_records(header: list[int], data: bytes) -> Iterator[tuple[int, int, bytes]]:
     """Yield each record's offset delta and timestamp, and its bytes after the timestamp."""
     codec = header[_ATTRIBUTES] & CODEC_BITS
-    payload = bytearray(compression.decompress(codec, data[HEADER.size :], MAX_DECOMPRESSED_BYTES))
+    payload = compression.decompress(codec, data[HEADER.size :], MAX_DECOMPRESSED_BYTES)
     end = 0
     for _ in range(header[_COUNT]):
         length, start = varints.decode(payload, end)
         end = start + length
         delta, rest = varints.decode(payload, start + 1, varints.INT64_BYTES)
-        yield varints.decode(payload, rest)[0], header[_BASE_TIMESTAMP] + delta, bytes(payload[rest:end])
+        yield varints.decode(payload, rest)[0], header[_BASE_TIMESTAMP] + delta, payload[rest:end]

@@ -39,6 +39,7 @@ class JoinedMember:
     def __init__(self, request: JoinGroupRequest, client_id: str) -> None:
         self.instance_id = request.group_instance_id
         self.client_id = client_id
+        # The order is the member's preference, so it counts in comparisons.
         self.protocols = collections.OrderedDict((each.name, each.metadata) for each in request.protocols)
         self.session_timeout_ms = request.session_timeout_ms
         has_timeout = request.rebalance_timeout_ms >= 0
@@ -55,7 +56,7 @@ class ClassicGroup(CoordinatedGroup):
 
     def __init__(self, timers: BrokerTimers, initial_delay_ms: int) -> None:
         super().__init__()
-        self.members: dict[str, JoinedMember] = collections.OrderedDict()
+        self.members: dict[str, JoinedMember] = {}
         self.state = EMPTY
         self.generation = 0
         self.leader = ""

@@ -141,7 +141,7 @@ class ClusterState:
         return [broker for broker in self.brokers if broker.is_up]
 
     def coordinator_id(self, key_type: int, key: str) -> int | None:
-        default = self.brokers[(zlib.crc32(key.encode("utf-8")) & 0xFFFFFFFF) % len(self.brokers)]
+        default = self.brokers[zlib.crc32(key.encode("utf-8")) % len(self.brokers)]
         return self.coordinators.get((key_type, key), default.node_id)
 
     def group(self, name: str, create: bool = True) -> CoordinatedGroup:

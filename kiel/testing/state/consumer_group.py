@@ -4,7 +4,6 @@ A change of members, subscriptions or topics raises the group epoch and computes
 reaches that epoch once it has revoked what its target lacks. It receives a partition when no other member holds it.
 """
 
-import collections
 import re
 from collections.abc import Iterable
 from typing import Any
@@ -67,7 +66,7 @@ class ConsumerProtocolGroup(CoordinatedGroup):
 
     def __init__(self, cluster: ClusterState, name: str) -> None:
         super().__init__()
-        self.members: dict[str, HeartbeatingMember] = collections.OrderedDict()
+        self.members: dict[str, HeartbeatingMember] = {}
         self.epoch = 1
         self.assignor = DEFAULT_ASSIGNOR
         self._cluster = cluster

@@ -1,6 +1,5 @@
 """A broker's incremental fetch sessions (KIP-227)."""
 
-import collections
 import itertools
 
 from kiel.protocol.fetch import LAST_WITH_NAMES
@@ -20,7 +19,7 @@ class CachedFetch:
         self.id = session_id
         self.epoch = 0
         self.uses_topic_ids = uses_topic_ids
-        self.partitions: dict[Key, FetchPartition] = collections.OrderedDict()
+        self.partitions: dict[Key, FetchPartition] = {}
         # The high watermark, last stable offset and log start offset that the client last received
         self.reported: dict[Key, tuple[int, int, int]] = {}
 

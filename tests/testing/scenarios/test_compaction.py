@@ -97,7 +97,7 @@ def test_latest_record_of_each_key_keeps_its_offset(cluster, wire, log):
 
 
 def test_rewritten_batches_keep_their_codec_timestamps_and_headers(log):
-    codecs = [1, 2, 3, 4]  # The others are optional on Python 2.7.
+    codecs = [1, 2, 3, 4]
     for codec in codecs:
         log.write("a=1 k%d=2 a=3" % codec, codec=codec)
     end = log.write("a=4")
