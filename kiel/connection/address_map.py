@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from kiel import awaitable_results, settings
+from kiel import awaitable_results, callback_errors, settings
 from kiel.exc import BrokerConnectionError, ConfigurationError
 
 type AddressMap = Callable[[str], str | None] | None
@@ -33,7 +33,7 @@ def target(address_map: AddressMap, host: str, port: int) -> tuple[str, int]:
     try:
         mapped = awaitable_results.refuse_awaitable("address_map", address_map(address))
         return (host, port) if mapped is None else _address("the result of address_map", mapped)
-    except Exception as error:  # the application's function may raise anything
+    except callback_errors.ANY as error:
         reason = "address_map failed: %s: %s" % (type(error).__name__, error)
         raise BrokerConnectionError(address, "resolve", reason, permanent=isinstance(error, ConfigurationError))
 

@@ -1,4 +1,5 @@
 """OAUTHBEARER (RFC 7628, KIP-255): a token of an identity provider stands in for name and password."""
+import asyncio
 import json
 import re
 from typing import TYPE_CHECKING
@@ -88,6 +89,9 @@ class OAuthBearer(Mechanism):
         except gen.BadYieldError:
             # Its message would show what may be a token. It is none that can be used.
             pass
+        except asyncio.CancelledError as error:
+            reason = "the connection attempt was cancelled, because the token provider raised CancelledError"
+            raise AuthenticationError(host, reason, permanent=False) from error
         except Exception as error:
             reason = "the token provider failed: %s: %s" % (type(error).__name__, error)
             raise AuthenticationError(host, reason, permanent=False) from error

@@ -1,8 +1,8 @@
 """PartitionAllocator: shares partitions out among the members of a group that ZooKeeper keeps."""
+import asyncio
 import collections
 import functools
 import os
-import sys
 
 from kazoo.exceptions import (
     AuthFailedError,
@@ -30,7 +30,7 @@ from kiel.zookeeper.party import Party
 from kiel.zookeeper.secure_defaults import kazoo_options
 from kiel.zookeeper.session_heartbeat import BEATS
 from kiel.zookeeper.shared_set import SharedSet
-from kiel.zookeeper.validation import check_hosts, check_name, check_pairs, invalid_options
+from kiel.zookeeper.validation import check_hosts, check_interpreter, check_name, check_pairs, invalid_options
 
 log = escaping.logger(__name__)
 
@@ -105,6 +105,7 @@ class PartitionAllocator(object):
         zk_options=None,
         on_error=None,
     ):
+        check_interpreter()
         self.hosts, chroot = check_hosts(zk_hosts)
         self.group_name = check_name("group", group_name)
         self.consumer_name = check_name("the consumer name (consumer_name or client_id)", consumer_name)
@@ -385,8 +386,14 @@ class PartitionAllocator(object):
             log.error("group %s: %s callback %r failed", self.group_name, name, callback, exc_info=error)
 
         def finished(future):
-            if not future.cancelled() and future.exception() is not None:
-                report(futures.exc_info(future.exception()))
+            try:
+                future.result()
+            except asyncio.CancelledError as error:
+                # After stop(), asyncio.run() cancels the callbacks that are still running.
+                if not self._is_stopped:
+                    report(error)
+            except Exception as error:
+                report(error)
 
         def call(*arguments):
             try:
@@ -397,8 +404,8 @@ class PartitionAllocator(object):
                     self._callbacks.add(running)
                     running.add_done_callback(self._callbacks.discard)
                     running.add_done_callback(finished)
-            except callback_errors.ANY:
-                report(sys.exc_info())
+            except callback_errors.ANY as error:
+                report(error)
 
         return call
 

@@ -15,7 +15,7 @@ from kiel.exc import ClosedError, ConfigurationError, KielError, ZooKeeperError
 from kiel.zookeeper import shares
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.secure_defaults import kazoo_options
-from kiel.zookeeper.validation import check_hosts, check_name, invalid_options
+from kiel.zookeeper.validation import check_hosts, check_interpreter, check_name, invalid_options
 
 SESSION_SECONDS = 10.0
 
@@ -151,6 +151,7 @@ class GroupInspector:
     @gen.coroutine
     def _connect(self) -> Any:
         if not self._is_started:
+            check_interpreter()
             self._is_started = True
             self._bridge.start()
         deadline = clock.now() + self._seconds

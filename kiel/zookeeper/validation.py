@@ -1,14 +1,15 @@
-"""Validates ZooKeeper addresses, options, znode names and partitions."""
+"""Validates ZooKeeper addresses, options, znode names and partitions, and checks that kazoo can run."""
 
 import numbers
 import re
 import reprlib
+import threading
 from typing import Any
 
 from kazoo.hosts import collect_hosts
 
 from kiel import escaping, settings
-from kiel.exc import ConfigurationError
+from kiel.exc import ConfigurationError, UsageError
 from kiel.log_once import warn_of_mistake
 lazy from kiel.type_aliases import TP
 
@@ -19,6 +20,17 @@ MISPLACED_CHROOT = (
     "there, and members that list the servers in another order form a separate group. Write the chroot once, as in "
     '"a:2181,b:2181/kafka". That moves the group to other znodes, so stop all of its members before you change it'
 )
+
+
+def check_interpreter() -> None:
+    """Raise UsageError if kazoo cannot start its threads. Other threads would keep the interpreter from ending."""
+    try:
+        threading.Thread(name="kiel-zookeeper", daemon=True)
+    except RuntimeError:
+        raise UsageError(
+            "cannot use ZooKeeper in this subinterpreter, because it does not allow the daemon threads that kazoo "
+            "needs; use the main interpreter or a separate process, or consume with a ManagedConsumer"
+        ) from None
 
 
 def has_misplaced_chroot(hosts: str) -> bool:

@@ -8,6 +8,7 @@ import pytest
 from tornado import ioloop, netutil
 
 from kiel import NoBrokersError, Producer
+from kiel.clients import private_loop
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import failure, until
@@ -77,3 +78,10 @@ def test_threaded_resolver_keeps_the_default_executor_free(threaded_resolver, lo
         assert isinstance((yield failing), NoBrokersError)
         yield producer.close()
     logbook.expect("no answer")
+
+
+def test_exit_flush_does_not_need_the_deprecated_threaded_resolver(monkeypatch):
+    configured = netutil.Resolver.configured_class()
+    monkeypatch.delattr(netutil, "ThreadedResolver")
+    private_loop.restore_dns()
+    assert netutil.Resolver.configured_class() is configured
