@@ -6,6 +6,7 @@ import struct
 from collections.abc import Container, Iterable, Iterator
 
 from kiel.protocol import records
+from kiel.protocol.records import Record
 from kiel.testing.state import batch_format
 from kiel.testing.state.errors import ApiError, codes
 lazy from kiel.testing.state.batch_format import AnyBatch
@@ -248,12 +249,12 @@ class PartitionLog:
 
     def records(
         self, topic: str, partition: int, start: int, read_committed: bool, end: int | None = None
-    ) -> Iterator[records.Record]:
+    ) -> Iterator[Record]:
         """Iterate over a snapshot of the records that a consumer would receive from offset `start`."""
         start = max(start, self.start)
         batches = self.scan(start, self.visible_end(read_committed) if end is None else end)
         return (
-            records.Record(topic, partition, row[0], row[1], "append" if batch.timestamp_type else "create", *row[2:])
+            Record(topic, partition, row[0], row[1], "append" if batch.timestamp_type else "create", *row[2:])
             for _, batch, is_aborted in batches
             if not (batch.is_control or (is_aborted and read_committed))
             for row in batch_format.rows(batch)
