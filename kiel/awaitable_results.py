@@ -1,6 +1,7 @@
 """The rule for application callbacks: an awaitable result is awaited or refused, never used as a value."""
 
 import concurrent.futures
+import inspect
 import types
 from typing import Any
 
@@ -10,14 +11,13 @@ lazy from tornado.concurrent import Future
 from kiel.exc import ConfigurationError
 
 # Calling a generator function runs none of its body.
-_GENERATORS = tuple(getattr(types, name) for name in ("GeneratorType", "AsyncGeneratorType") if hasattr(types, name))
-_CO_ITERABLE_COROUTINE = 0x100  # set by types.coroutine
+_GENERATORS = (types.GeneratorType, types.AsyncGeneratorType)
 
 
 def is_awaitable(result: object) -> bool:
     """Whether `result` is a coroutine, a Future (asyncio, Tornado or concurrent.futures) or another awaitable."""
     if isinstance(result, types.GeneratorType):
-        return bool(result.gi_code.co_flags & _CO_ITERABLE_COROUTINE)
+        return bool(result.gi_code.co_flags & inspect.CO_ITERABLE_COROUTINE)
     return hasattr(type(result), "__await__") or gen.is_future(result)
 
 
@@ -36,7 +36,7 @@ def _on_event_loop(future: concurrent.futures.Future[Any]) -> Any:
 def refuse_awaitable(name: str, result: Any) -> Any:
     """Return the `result` of the synchronous callback `name`, or raise ConfigurationError if it is awaitable."""
     if is_awaitable(result):
-        if type(result) is getattr(types, "CoroutineType", None):
+        if type(result) is types.CoroutineType:
             result.close()  # avoids Python's "never awaited" warning
         raise ConfigurationError(
             "%s returned an awaitable (%s), but kiel calls it synchronously. "

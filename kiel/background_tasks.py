@@ -2,14 +2,12 @@
 
 import random
 from collections.abc import Callable, Iterable
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 lazy from tornado.concurrent import Future
 
 from kiel import backoff, escaping, futures
 from kiel.exc import ClosedError
-
-T = TypeVar("T")
 
 
 class _Client(Protocol):
@@ -32,11 +30,11 @@ class BackgroundTasks:
         self.has_closed = False
 
     def spawn(self, task: Future[Any]) -> None:
-        """Track a Future that nothing awaits. close() waits for it, and its error is logged."""
+        """Track a Future that nothing awaits. close() waits for it, and its error or cancellation is logged."""
         self._running.add(task)
         task.add_done_callback(self._ended)
 
-    def when_ended(self, future: Future[T], callback: Callable[[Future[T]], None]) -> None:
+    def when_ended[T](self, future: Future[T], callback: Callable[[Future[T]], None]) -> None:
         """Call `callback` with `future` when it completes. close() waits for this."""
 
         def ended(future: Future[T]) -> None:
@@ -56,7 +54,13 @@ class BackgroundTasks:
 
     def _ended(self, task: Future[Any]) -> None:
         self._running.discard(task)
-        error = None if task.cancelled() else task.exception()
+        if task.cancelled():
+            # A gen.coroutine that lets a CancelledError pass ends like this, without a traceback.
+            if not self._client.closing:
+                text = "%s: a background task was cancelled before close(); if the client stalls, close and replace it"
+                log.error(text, type(self._client).__name__)
+            return
+        error = task.exception()
         if error is not None and not self.is_caused_by_close(error):
             self.log_error(error)
 
@@ -67,7 +71,7 @@ class BackgroundTasks:
     def log_error(self, error: BaseException) -> None:
         """Log an unexpected error."""
         name = type(self._client).__name__
-        log.error("%s: a background task failed: %r", name, error, exc_info=futures.exc_info(error))
+        log.error("%s: a background task failed: %r", name, error, exc_info=error)
 
     def sleep_unless_closing(self, seconds: float) -> Future[Any]:
         """Return a Future that resolves after `seconds`, or immediately if the client is closing."""

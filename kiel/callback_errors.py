@@ -10,14 +10,11 @@ from typing import Any
 
 from tornado import gen
 
-CANCELLED: tuple[type[BaseException], ...] = ()
-_STOPS: tuple[type[BaseException], ...] = (StopIteration,)
-
 CANCELLED = (asyncio.CancelledError,)
-_STOPS += (StopAsyncIteration,)
+_STOPS = (StopIteration, StopAsyncIteration)
 
 # What a synchronous callback may raise. It cannot be cancelled, so a CancelledError is its own failure.
-ANY: tuple[type[BaseException], ...] = (Exception,) + CANCELLED
+ANY = (Exception, asyncio.CancelledError)
 
 
 def as_failure(name: str, error: BaseException) -> Exception:

@@ -38,11 +38,8 @@ class CallbackScope:
         return current() is self
 
     def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
-        token = _current.set(self)
-        try:
+        with _current.set(self):
             return function(*arguments)
-        finally:
-            _current.reset(token)
 
     def run_in_task(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Like ``run``, but also cover the rest of the calling task, which awaits the result."""

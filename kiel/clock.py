@@ -1,6 +1,6 @@
 """The clock that all durations are measured by: it doesn't jump when the machine's time is set.
 
-IOLoop.time() does: a step back would hold up heartbeats, retries and commits for as long. Python 2.7 has no other.
+IOLoop.time() does: a step back would hold up heartbeats, retries and commits for as long.
 
 It goes on while the machine sleeps, as those of brokers and of ZooKeeper do: who wakes has to know that its session may
 be over. On Linux time.monotonic() stands still then.
@@ -12,7 +12,7 @@ import time
 def _clock():
     if hasattr(time, "CLOCK_BOOTTIME"):
         return functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)
-    return getattr(time, "monotonic", time.time)
+    return time.monotonic
 
 
 # Seconds since some moment

@@ -1,8 +1,8 @@
 """Small helpers for Futures that several parties hold."""
+import asyncio
 import collections
 import datetime
 import functools
-import itertools
 from typing import TYPE_CHECKING
 
 from tornado import gen, ioloop
@@ -12,7 +12,7 @@ from kiel import clock, constants
 from kiel.exc import UsageError
 
 if TYPE_CHECKING:
-    from typing import Any, Callable, Deque, Generator, Iterable, List, Optional, ParamSpec, TypeVar  # noqa: F401
+    from typing import Any, Callable, Deque, Iterable, List, ParamSpec, TypeVar  # noqa: F401
 
     Arguments = ParamSpec("Arguments")
     Asked = TypeVar("Asked")
@@ -47,10 +47,13 @@ def exc_info(error):
     return (type(error), error, getattr(error, "__traceback__", None))
 
 
-def exc_info_of(future):
-    # type: (Any) -> Any
-    """Return the ``exc_info`` of a failed Future. On Python 2, only the Future has the traceback."""
-    return exc_info(future.exception())
+def is_cancelled(ended):
+    # type: (Future[Any]) -> bool
+    """Whether a completed Future was cancelled, or is a ``gen.multi`` or ``gather`` of a Future that was.
+
+    Raising its CancelledError would silently cancel every ``gen.coroutine`` that waits for it.
+    """
+    return ended.cancelled() or isinstance(ended.exception(), asyncio.CancelledError)
 
 
 def resolved(result):
@@ -203,20 +206,17 @@ def until_set(event, seconds):
 class Bell(object):
     """Something to wait for that happens again and again; each ring wakes whoever waits at that time.
 
-    Tornado's Condition cannot replace it. On Tornado 5.1 its constructor creates an IOLoop, but clients are also
-    constructed before a fork and on threads without a loop. It also waits forever if the timeout is zero, and keeps
-    cancelled waiters.
+    Tornado's Condition cannot replace it. It waits forever if the timeout is zero, and keeps cancelled waiters.
     """
 
     def __init__(self):
-        # {Future: its number in the order of arrival}
+        # {Future: None}, in the order of arrival
         self._waiting = {}
-        self._numbers = itertools.count()
 
     def ring(self):
         if self._waiting:
             waiting, self._waiting = self._waiting, {}
-            for future in sorted(waiting, key=waiting.get):
+            for future in waiting:
                 resolve(future, True)
 
     def wait(self, seconds):
@@ -231,5 +231,5 @@ class Bell(object):
 
         timer = None if seconds is None else loop.call_later(max(0, seconds), resolve, future, False)
         future.add_done_callback(ended)
-        self._waiting[future] = next(self._numbers)
+        self._waiting[future] = None
         return future

@@ -6,15 +6,12 @@ import os
 import re
 import threading
 from collections.abc import Callable
-from threading import get_ident
-from typing import Any, TypeVar
+from typing import Any
 
 from tornado import ioloop
 from tornado.concurrent import Future
 
 from kiel import futures
-
-T = TypeVar("T")
 
 _process_ids = [os.getpid(), os.getppid()]
 
@@ -27,8 +24,8 @@ def original_parent_id() -> int:
     """Return the id of the process that forked this one, even if it has exited since."""
     if _process_ids[0] == os.getpid():
         return _process_ids[1]
-    # Python 2.7 reports no forks. The process that imported kiel may be a grandparent, as in a daemon, so it stands in
-    # for the parent only once init has adopted this process.
+    # uWSGI forks without calling Python's hooks. The process that imported kiel may be a grandparent, as in a daemon,
+    # so it stands in for the parent only once init has adopted this process.
     parent_id = os.getppid()
     return _process_ids[0] if parent_id == 1 else parent_id
 
@@ -38,18 +35,16 @@ def name_in_this_process(name: str, creator_pid: int) -> str:
     return re.sub(r":%d(?=-[0-9a-f]{8}$)" % creator_pid, ":%d" % os.getpid(), name)
 
 
-def _cached_process_id() -> int:
+def process_id() -> int:
+    """Like ``os.getpid()``, without the system call."""
     return _process_ids[0]
 
 
-if hasattr(os, "register_at_fork"):
+if hasattr(os, "register_at_fork"):  # not on Windows
     os.register_at_fork(after_in_child=_note_fork)
-    process_id = _cached_process_id
-else:
-    process_id = os.getpid
 
 
-def running() -> object:
+def running() -> asyncio.AbstractEventLoop | None:
     """Return the running asyncio loop, or None."""
     try:
         return asyncio.get_running_loop()
@@ -58,15 +53,15 @@ def running() -> object:
 
 
 def ensure_current() -> None:
-    """Give this thread an event loop if it has none. Since Python 3.14, creating a Future no longer does that."""
+    """Give this thread an event loop if it has none. Creating a Future does not do that."""
     ioloop.IOLoop.current()
 
 
 def call_soon(loop: Any, callback: Callable[[], None]) -> None:
     """Like ``loop.add_callback(callback)``, but it saves an awaited produce() 1% of its instructions."""
-    here = running()
-    if here is not None and here is getattr(loop, "asyncio_loop", None):
-        loop.asyncio_loop.call_soon(callback)
+    asyncio_loop: Any = loop.asyncio_loop
+    if running() is asyncio_loop:
+        asyncio_loop.call_soon(callback)
     else:
         loop.add_callback(callback)
 
@@ -76,33 +71,23 @@ def call_on(loop: Any, callback: Callable[[], None]) -> None:
 
     A coroutine that starts in another thread fails or never finishes.
     """
-    if running() is getattr(loop, "asyncio_loop", loop):
+    if running() is loop.asyncio_loop:
         callback()
     else:
         loop.add_callback(callback)
 
 
-class _UnknownThread:
-    _thread_id = None
-
-
 class LoopAffinity:
-    """Records the event loop and thread that created it. ``loop`` is the IOLoop.
-
-    ``new_future()`` and ``is_mine()`` avoid looking up the running loop, which is a system call before Python 3.12.
-    On Python 3.11, they save 0.3 and 0.6 microseconds per record.
-    """
+    """Records the event loop and thread that created it. ``loop`` is the IOLoop."""
 
     def __init__(self) -> None:
-        self.loop = ioloop.IOLoop.current()
+        loop: Any = ioloop.IOLoop.current()
+        self.loop: ioloop.IOLoop = loop
         # The loop may not be running yet.
-        self._running: Any = getattr(self.loop, "asyncio_loop", self.loop)
-        # asyncio's own loops name the thread that runs them.
-        self._threaded: Any = self._running if hasattr(self._running, "_thread_id") else _UnknownThread
+        self._running: asyncio.AbstractEventLoop = loop.asyncio_loop
         self._thread = threading.current_thread()
         self._process = process_id()
-        new_future: Any = functools.partial(Future, loop=self._running)
-        self.new_future: Callable[[], Future[Any]] = new_future
+        self.new_future: Callable[[], Future[Any]] = functools.partial(Future, loop=self._running)
 
     def is_here(self) -> bool:
         """Whether the caller runs on the owning loop, or in its thread while no loop is running."""
@@ -111,10 +96,11 @@ class LoopAffinity:
 
     def is_mine(self) -> bool:
         """Whether `is_here`, in the process that created this object."""
-        if self._threaded._thread_id == get_ident():  # noqa: SLF001
-            # On Python 3, the cached process id is current.
-            return self._process == _process_ids[0]
-        return not self.is_inherited() and self.is_here()
+        # Every produce() calls this, so the usual case calls no other Python function.
+        try:
+            return asyncio.get_running_loop() is self._running and self._process == _process_ids[0]
+        except RuntimeError:
+            return not self.is_inherited() and self.is_here()
 
     def is_inherited(self) -> bool:
         """Whether this object was created before a fork, by a parent process."""
@@ -124,7 +110,7 @@ class LoopAffinity:
         """Whether the caller runs on the owning loop."""
         return running() is self._running
 
-    def ask(self, call: Callable[[], Future[T]]) -> Future[T]:
+    def ask[T](self, call: Callable[[], Future[T]]) -> Future[T]:
         """Run `call` on the owning loop, and return a Future of its outcome on the caller's loop."""
         asked: Future[T] = Future()
         here: ioloop.IOLoop = ioloop.IOLoop.current()

@@ -1,14 +1,10 @@
 """Limits the memory that the traceback of a stored error keeps alive."""
 
-from typing import TypeVar
 
-Error = TypeVar("Error", bound="BaseException")
-
-
-def reset_traceback[Error: "BaseException"](error: Error) -> Error:
+def reset_traceback[Error: BaseException](error: Error) -> Error:
     """Return `error` with the traceback that it had before the first call. Use it to raise any stored error.
 
-    On Python 3, each ``raise`` adds its frames to the error's traceback, which keeps them and their variables alive.
+    Each ``raise`` adds its frames to the error's traceback, which keeps them and their variables alive.
     This function's own frame marks where the original traceback begins. An attribute would make the error unpicklable.
     """
     mark = error.__traceback__
@@ -22,7 +18,7 @@ def reset_traceback[Error: "BaseException"](error: Error) -> Error:
         return error
 
 
-def without_frames[Error: "BaseException"](error: Error) -> Error:
+def without_frames[Error: BaseException](error: Error) -> Error:
     """Return `error` without its traceback and context, whose variables may hold a whole decompressed batch."""
     error.__traceback__ = None
     error.__context__ = None

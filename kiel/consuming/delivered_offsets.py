@@ -2,12 +2,11 @@
 
 A transaction leaves out the batches of other tasks, but only on evidence. Its own task must consume a topic: otherwise
 it may be a worker that a reader task feeds. And the other task must be independent, not a helper that returned the
-batch to its caller. Python 2.7 has neither tasks nor contexts, so requests are not tracked there.
+batch to its caller.
 """
 
 import asyncio
 import collections
-import contextvars
 import weakref
 from collections.abc import Collection, Iterable, Sequence
 from contextvars import ContextVar
@@ -21,7 +20,6 @@ lazy from kiel.type_aliases import TP
 # The (partition, offsets) of a batch, in delivery order
 type Runs = Sequence[tuple[int, Sequence[int]]]
 type TaskRef = weakref.ref[Future[Any]]
-type _Context = ContextVar[tuple["_Mark", dict[str, "_Request"]]] | None
 
 # The last transaction begun in a context. All transactions of one consume loop share a `series`.
 _Mark = collections.namedtuple("_Mark", ("series", "transaction"))
@@ -32,7 +30,7 @@ _Request = collections.namedtuple("_Request", ("task", "mark"))
 
 
 # (_Mark, {topic: _Request}). Child tasks share the dict, so it is replaced and never changed.
-_context: _Context = contextvars.ContextVar("kiel.batch_owners", default=(_NO_MARK, {}))
+_context: ContextVar[tuple[_Mark, dict[str, _Request]]] = ContextVar("kiel.batch_owners", default=(_NO_MARK, {}))
 
 
 def _current_task() -> TaskRef | None:
@@ -48,14 +46,10 @@ class TransactionOwner:
 
     def __init__(self) -> None:
         self.call = current_call()
-        self.task: TaskRef | None = None
-        self.mark: _Mark = _NO_MARK
-        self.requests: dict[str, _Request] = {}
-        if _context is not None:
-            before, self.requests = _context.get()
-            self.task = _current_task()
-            self.mark = _Mark(before.series or object(), object())
-            _context.set((self.mark, self.requests))
+        self.task = _current_task()
+        before, self.requests = _context.get()
+        self.mark = _Mark(before.series or object(), object())
+        _context.set((self.mark, self.requests))
 
 
 class BatchOwners:
@@ -69,10 +63,10 @@ class BatchOwners:
         call = current_call()
         if call is not None:
             call.topics.add(topic)
-        if _context is None or topic is None:
+        if topic is None:
             self._latest.clear()
             return
-        (mark, requests) = _context.get()
+        mark, requests = _context.get()
         task = _current_task()
         before = requests.get(topic)
         if task is None and before is not None and before.mark is mark and before is self._latest.get(topic):

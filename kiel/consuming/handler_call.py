@@ -30,7 +30,6 @@ class HandlerCall(callback_scope.CallbackScope):
 
     def end(self) -> None:
         self.batch = None
-        self.close()
 
 
 def current_call() -> HandlerCall | None:

@@ -19,13 +19,13 @@ Tornado's callbacks call ``result()`` and discard the value. They are recognized
 import asyncio
 import sys
 import weakref
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from tornado.concurrent import Future, is_future
 
 if TYPE_CHECKING:
     from types import FrameType  # noqa: F401
-    from typing import Any, Callable, Optional  # noqa: F401
+    from typing import Callable, Optional  # noqa: F401
 
 GATHER_CLASS = "_GatheringFuture"
 GATHER_CALLBACK = "_done_callback"
@@ -39,8 +39,6 @@ def has_known_internals(tasks):
     """Whether the module `tasks` implements ``gather`` in Python, with the class and callback named above."""
     outer_future = getattr(tasks, GATHER_CLASS, object)
     code = getattr(tasks.gather, "__code__", None)
-    if code is not None and "_gather" in code.co_names:  # Python 3.9 wraps the implementation.
-        code = getattr(vars(tasks).get("_gather"), "__code__", None)
     constants = getattr(code, "co_consts", ())
     has_callback = any(getattr(each, "co_name", None) == GATHER_CALLBACK for each in constants)
     return has_callback and hasattr(vars(outer_future).get("cancel"), "__code__")
@@ -79,7 +77,7 @@ def _is_multi_failing(variables):
     if combined.done():
         return True
     if combined not in _failing_multis:
-        children = variables["children_futs" if "children_futs" in variables else "children"]  # Tornado 6 or 5
+        children = variables["children_futs"]
         _failing_multis[combined] = any(
             is_future(each) and (each.cancelled() or each.exception() is not None) for each in children
         )
@@ -90,7 +88,7 @@ def has_pending_cancellation(task):
     # type: (Any) -> bool
     """Whether `task` will get a CancelledError when it resumes."""
     must_cancel = getattr(task, "_must_cancel", None)
-    # The public counter, since Python 3.11, also includes cancellations that the task has caught.
+    # The public counter also includes cancellations that the task has caught.
     return task.cancelling() > 0 if must_cancel is None else must_cancel
 
 
@@ -108,7 +106,7 @@ class Offer(object):
     unread = None  # type: Any
 
 
-class Returnable(Future):  # type: ignore[type-arg]  # not generic on Python 2.7
+class Returnable(Future[Any]):
     """A Future that calls ``give_back()``, at most once, if a cancelled ``asyncio.gather`` discards its result.
 
     ``on_cancel()`` is called synchronously when the Future itself is cancelled.
@@ -180,9 +178,8 @@ class Handover(Returnable):
 
     offer = None  # type: Optional[Offer]
 
-    def result(self, timeout=None):
-        # type: (Optional[float]) -> Any
-        """Tornado's Future on Python 2.7 accepts `timeout`, and ignores it too."""
+    def result(self):
+        # type: () -> Any
         if self.offer is not None and not is_tornado_discarding(sys._getframe(1)):
             self.take_offer()
         if self._waiting_task is not None:

@@ -1,5 +1,6 @@
 """Looking offsets up by the list-offsets API: what to ask of whom, and what an answer says."""
 import collections
+from typing import TYPE_CHECKING
 
 from tornado import gen
 
@@ -12,8 +13,6 @@ from kiel.protocol.list_offsets import EARLIEST, LATEST, ListOffsetsPartition, L
 RESETS = {"earliest": EARLIEST, "latest": LATEST}
 
 LEADER_NOT_AVAILABLE = errors.named("LEADER_NOT_AVAILABLE").code
-
-TYPE_CHECKING = False  # Python 2.7 has no typing module.
 
 
 class OffsetAndTimestamp(collections.namedtuple("OffsetAndTimestamp", ("offset", "timestamp"))):
@@ -53,7 +52,7 @@ def build_requests(wanted, leader, read_committed, leader_epoch=lambda topic, pa
     for (topic, partition), timestamp in sorted(wanted.items()):
         broker_id = leader(topic, partition)
         if broker_id is not None:
-            topics = by_broker.setdefault(broker_id, collections.OrderedDict())
+            topics = by_broker.setdefault(broker_id, {})
             topics.setdefault(topic, []).append(
                 ListOffsetsPartition(
                     partition_index=partition,

@@ -23,14 +23,16 @@ lazy from kiel.protocol.records import Record
 type Deserializer = Callable[[Any], Any]
 type Decoder = Callable[..., Any]  # (data, headers=None)
 
+_TRANSIENT = (
+    ConnectionError,
+    TimeoutError,
+    socket.gaierror,
+    concurrent.futures.CancelledError,
+    StreamClosedError,
+    Retry,
+)
 
-# The timeout classes became aliases of TimeoutError only in Python 3.10 and 3.11.
-_NETWORK_ERRORS = (ConnectionError, TimeoutError, asyncio.TimeoutError, socket.timeout, socket.gaierror)
-
-_EXECUTOR_ERRORS = (concurrent.futures.TimeoutError, concurrent.futures.CancelledError)
-_TRANSIENT = _NETWORK_ERRORS + _EXECUTOR_ERRORS + (Retry, StreamClosedError, gen.TimeoutError)
-
-# Python 3 has no ConnectionError subclass for these. Some platforms lack some of the names.
+# ConnectionError has no subclass for these. Some platforms lack some of the names.
 _UNREACHABLE_ERRNOS = tuple(
     getattr(errno, name)
     for name in ("ENETDOWN", "ENETUNREACH", "ENETRESET", "ENONET", "EHOSTDOWN", "EHOSTUNREACH", "EADDRNOTAVAIL")
@@ -52,7 +54,7 @@ def is_transient(error: BaseException) -> bool:
     """Whether a deserializer's error reports an outage rather than an invalid record."""
     if isinstance(error, _TRANSIENT):
         return True
-    if isinstance(error, EnvironmentError):
+    if isinstance(error, OSError):
         return error.errno in _UNREACHABLE_ERRNOS
     # Importing the module would slow down startup, and only a program that has imported it can raise its errors.
     http_error: Any = getattr(sys.modules.get("tornado.httpclient"), "HTTPClientError", ())
@@ -147,7 +149,7 @@ def decoder_of(deserializer: Deserializer, topic: str | None, is_key: bool) -> D
     return lambda data, headers=None: deserializer(data)
 
 
-class ChainedResult(Future):  # type: ignore[type-arg]
+class ChainedResult(Future[Any]):
     """The result of `function` applied to an awaitable's result. `function` may return another awaitable.
 
     Unlike with a ``gen.coroutine``, cancelling it cancels the application's coroutine, and it ends when that does.
@@ -208,7 +210,7 @@ class RunningCallback:
 
     def outcome(self) -> tuple[Any, Exception | None]:
         """Return (result, None) or (None, error) of the completed callback."""
-        if self.future.cancelled():
+        if futures.is_cancelled(self.future):
             return cancelled_outcome()
         error: Any = self.future.exception()
         return (self.future.result(), None) if error is None else (None, error)

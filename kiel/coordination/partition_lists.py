@@ -2,12 +2,9 @@
 
 import operator
 from collections.abc import Collection, Iterable, Iterator
-from typing import TypeVar
 
 from kiel.groups.protocol import by_topic
 lazy from kiel.type_aliases import TP
-
-T = TypeVar("T")
 
 # The log names at most this many topics, and this many partitions of each.
 MAX_NAMED = 20

@@ -2,7 +2,6 @@
 import collections
 from asyncio import InvalidStateError
 
-from tornado.concurrent import future_set_exc_info
 from tornado.ioloop import IOLoop
 
 from kiel import clock, escaping, futures
@@ -50,8 +49,7 @@ class Tally(object):
 
     def end_reading(self, reading):
         """Take the Future of the reading, which may have the iterable's error."""
-        if reading.exception() is not None:
-            self._broken = futures.exc_info_of(reading)
+        self._broken = reading.exception()
         self.is_over = True
         self._end_if_finished()
 
@@ -66,7 +64,7 @@ class Tally(object):
             return
         future, self.future = self.future, None
         if self._broken is not None:
-            error = self._broken[1]
+            error = self._broken
         elif self.error is not None:
             error = self.error
             error.acknowledged, error.failed = self.acknowledged, self.failed
@@ -74,7 +72,7 @@ class Tally(object):
             futures.resolve(future, self.acknowledged)
             return
         if not future.done():
-            future_set_exc_info(future, self._broken or futures.exc_info(error))
+            future.set_exception(error)
             self._unseen.watch(future, error, max(1, self.failed))
         elif self.failed:
             self._unseen.add(self.error, self.failed)

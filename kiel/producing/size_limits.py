@@ -83,7 +83,7 @@ class MaxMessageBytesEstimator:
 
     def _note_ratio(self, raw: int, sent: int) -> None:
         # Rise immediately and fall slowly: a rejected batch costs more than a small one.
-        ratio = float(sent) / raw
+        ratio = sent / raw
         self._ratio = max(ratio, self._ratio + (ratio - self._ratio) / 4)
 
 

@@ -14,7 +14,7 @@ _Entry = collections.namedtuple("_Entry", ("deadline", "number", "record"))
 _numbers = itertools.count()
 
 
-class SpaceLine(list):  # type: ignore[type-arg]  # list is generic at run time only from Python 3.9.
+class SpaceLine(list[_Entry]):
     """A heap of each topic's first waiting record. Item 0 is the _Entry of the record that expires first.
 
     Records do not join in the order of their deadlines, because some have waited for metadata or a schema id.

@@ -9,7 +9,6 @@ import threading
 import time
 
 import pytest
-import six
 from tornado import gen, ioloop
 
 from kiel.coordination.members.watchdog import Watchdog
@@ -22,7 +21,6 @@ from tests.support.waiting import until
 THREAD = "kiel-watchdog"
 LIMIT = 0.2
 
-python3 = pytest.mark.skipif(six.PY2, reason="the watchdog has its thread on Python 3")
 
 
 @gen.coroutine
@@ -50,13 +48,12 @@ def watchers():
 
 
 def assert_thread_ends(threads):
-    assert len(threads) == (1)
+    assert len(threads) == 1
     for thread in threads:
         thread.join(30)
         assert not thread.is_alive()
 
 
-@python3
 @pytest.mark.real_time
 @on_loop()
 def test_warning_shows_the_blocking_code_while_it_runs(logbook, caplog):
@@ -126,7 +123,6 @@ def test_a_consumer_has_it_from_connect_to_close(logbook):
         assert_thread_ends(threads)
 
 
-@python3
 def test_its_thread_ends_with_a_loop_that_is_closed():
     others, loop = watchers(), ioloop.IOLoop(make_current=False)
     loop.run_sync(watching)
@@ -186,7 +182,6 @@ def test_a_process_that_was_stopped_is_not_a_loop_that_was_held():
     assert any(cause in line and "heartbeats of group group are late" in line for line in lines)
 
 
-@python3
 @pytest.mark.real_time
 def test_a_fork_leaves_it_to_the_parent():
     lines = run(script("""
@@ -204,3 +199,16 @@ def test_a_fork_leaves_it_to_the_parent():
     (child,) = [line.split()[0] for line in lines if line.endswith("was the child")]
     assert [line for line in lines if line.startswith(child)] == ["%s was the child" % child]
     assert any(line.startswith("%s WARNING" % parent) for line in lines)
+
+
+@on_loop()
+def test_without_its_thread_the_watchdog_reports_a_block_afterwards(logbook, monkeypatch):
+    def refuse(thread):
+        raise RuntimeError("daemon threads are disabled in this (sub)interpreter")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    watchdog = yield watching()
+    hold_the_loop(1)
+    yield until(lambda: logbook.records)
+    watchdog.stop()
+    logbook.expect("the event loop was blocked for")

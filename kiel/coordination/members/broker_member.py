@@ -3,7 +3,7 @@
 import collections
 import random
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from tornado import gen, util
 lazy from tornado.concurrent import Future
@@ -23,8 +23,6 @@ lazy from kiel.coordination.subscription import Subscription
 lazy from kiel.groups.base_state_machine import BaseStateMachine, Event, RequestAction
 lazy from kiel.protocol.schema import Request
 lazy from kiel.type_aliases import TP
-
-R = TypeVar("R", bound="RequestAction")
 
 log = escaping.logger(__name__)
 
@@ -327,7 +325,7 @@ class BrokerMember(Member):
         else:
             self.post(events.CoordinatorFound(action.attempt, found))
 
-    def _ask(self, action: R, build: Callable[[R], Request], timeout_ms: float) -> None:
+    def _ask[R: RequestAction](self, action: R, build: Callable[[R], Request], timeout_ms: float) -> None:
         """Send ``build(action)`` to the coordinator. The response arrives at the client's handler."""
         self._in_flight[action.attempt] = self.machine.coordinator
         sending = self._request(action, build, timeout_ms)
@@ -336,7 +334,7 @@ class BrokerMember(Member):
             self._background_leave = sending
 
     @gen.coroutine
-    def _request(self, action: R, build: Callable[[R], Request], timeout_ms: float) -> Any:
+    def _request[R: RequestAction](self, action: R, build: Callable[[R], Request], timeout_ms: float) -> Any:
         broker_id = self._in_flight[action.attempt]
         try:
             request = build(action)

@@ -1,5 +1,4 @@
 """An assignment protocol as a member uses it: whoever wrote it, what it does wrong is an AllocationError."""
-import collections
 import numbers
 
 from kiel import awaitable_results, callback_errors
@@ -38,7 +37,7 @@ class CheckedAssignor(object):
             raise
         except callback_errors.ANY as error:
             raise self._failed("assign", error)
-        shares = collections.OrderedDict()
+        shares = {}
         try:
             for member, share in given.items():
                 shares[member] = _share(share)
@@ -92,7 +91,7 @@ def _subscription(given):
 
 
 def _share(given):
-    return collections.OrderedDict(
+    return dict(
         (_topic(topic), [_number(each) for each in partitions]) for topic, partitions in given.items()
     )
 

@@ -48,7 +48,7 @@ class ClassicMember(BrokerMember):
         super(ClassicMember, self).__init__(group, Membership(machine_settings(group, cooperative)))
         self.machine.allows_revocation = group.revocation_gate.allows
         self.instance_id = group.client.group_instance_id
-        self._protocols = collections.OrderedDict((each.name, CheckedAssignor(each)) for each in protocols)
+        self._protocols = {each.name: CheckedAssignor(each) for each in protocols}
         self._leader = GroupLeader(group, self._protocols)
         self._rebalance_timeout_ms = rebalance_timeout_ms(group.client)
         self._previous = None, -1  # the last assignment, and its generation

@@ -145,7 +145,7 @@ class GroupLeader:
 
 def read_members(protocol: CheckedAssignor, members: Iterable[JoinGroupResponseMember]) -> Iterator[Members | None]:
     """Decode the members' metadata into {member id: Subscription}, in the coordinator's order."""
-    read, last = collections.OrderedDict(), None
+    read, last = {}, None
     for each in members:
         told = protocol.read_metadata(each.metadata, each.group_instance_id)
         if last is not None and told.topics == last.topics:  # A shared list can be compared by identity.

@@ -1,4 +1,4 @@
-"""Notices that the IOLoop is held, for how long and, on Python 3, where."""
+"""Notices that the IOLoop is held, for how long and where."""
 import logging
 import os
 import sys
@@ -26,11 +26,11 @@ class Watchdog(object):
     That is longer than `heartbeat_seconds`, or than a third of `session_seconds` if that is less: in time to see
     what it was before the group throws the member out.
 
-    The loop begins a new turn here again and again. On Python 3 a thread looks at it as often. When a turn lasts
+    The loop begins a new turn here again and again. A thread looks at it as often. When a turn lasts
     too long, it warns and tells where the loop's thread is at that moment; when the loop goes on, that says how
     long it was in all. The thread logs and does nothing else. It adds up only such time as it was itself awake
     in: when the whole process stands still (SIGSTOP, a machine that sleeps) no code is to blame. The loop tells that
-    afterwards, as it does everything on Python 2, without saying where.
+    afterwards, without saying where.
 
     A loop with much to do isn't held: what counts is one turn of it, not how late this or that is.
     """
@@ -46,14 +46,19 @@ class Watchdog(object):
         )
         self._alarm = clock.Alarm(loop, self._end_turn)
         self._turn = self._thread_id = self._process = None
+        self._has_thread = False
         self._over = threading.Event()
 
     def start(self):
         self._process = os.getpid()
         self._begin_turn()
-        thread = threading.Thread(target=self._watch, name="kiel-watchdog")
-        thread.daemon = True
-        thread.start()
+        try:
+            threading.Thread(target=self._watch, name="kiel-watchdog", daemon=True).start()
+        except RuntimeError as error:
+            # A subinterpreter allows no daemon thread.
+            log.info("a blocked event loop will be reported without its stack: %s", error)
+        else:
+            self._has_thread = True
 
     def stop(self):
         self._alarm.stop()
@@ -87,7 +92,7 @@ class Watchdog(object):
             log.info("the event loop resumed after being blocked for %.1f s", held)
         elif held > self._limit:
             what = "the event loop was blocked"
-            if turn.watched < held / 2:
+            if self._has_thread and turn.watched < held / 2:
                 what = "this process was stalled (it was suspended, or C code held the GIL)"
             log.warning("%s for %.1f s: %s", what, held, self._late)
 

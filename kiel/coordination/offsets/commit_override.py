@@ -13,12 +13,7 @@ lazy from kiel.coordination.offsets.commits import Commits
 lazy from kiel.exc import KielError
 lazy from kiel.type_aliases import TP
 
-try:
-    import contextvars
-
-    _run: ContextVar[object] | None = contextvars.ContextVar("kiel.automatic_commit", default=None)
-except ImportError:  # Python 2.7
-    _run = None
+_run: ContextVar[object] = ContextVar("kiel.automatic_commit", default=None)
 
 
 class CommitOverride:
@@ -29,7 +24,6 @@ class CommitOverride:
         self._commits = commits
         self._overrides = group.assignment.overrides
         self.lock = locks.Lock()
-        self._is_calling = False
 
     def is_running(self) -> bool:
         return self._group.assignment.starting.running_commit is not None
@@ -39,19 +33,13 @@ class CommitOverride:
         return self._overrides.has("commit_offsets")
 
     def is_caller(self) -> bool:
-        """Whether the running code is the override's, called by kiel. Python 2.7 knows only until its first yield."""
+        """Whether the running code is the override's, called by kiel."""
         running = self._group.assignment.starting.running_commit
-        return self._is_calling or (running is not None and _run is not None and _run.get() is running)
+        return running is not None and _run.get() is running
 
     def _call(self, running: Future[None]) -> Future[Any]:
-        token = None if _run is None else _run.set(running)
-        self._is_calling = True
-        try:
+        with _run.set(running):
             return self._overrides.call("commit_offsets")
-        finally:
-            self._is_calling = False
-            if _run is not None and token is not None:
-                _run.reset(token)
 
     @gen.coroutine
     def run(self, sent: dict[TP, int]) -> Any:

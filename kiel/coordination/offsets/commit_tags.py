@@ -27,7 +27,7 @@ def decoded(metadata: str | None) -> str:
         return text
     try:
         return base64.b64decode(text[len(MARK) :]).decode("latin-1")
-    except TypeError, ValueError:  # Python 2.7 raises TypeError for invalid base64.
+    except ValueError:
         return ""
 
 

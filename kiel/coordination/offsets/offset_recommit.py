@@ -95,7 +95,7 @@ class RecommitSchedule:
         count = len(self._uncertain) + len(self._known)
         limit = max(AT_A_TIME, -(-2 * count // STEPS))
         steps_needed = 1 + -(-count // limit)
-        due = now - self._seconds * (1 - steps_needed / float(STEPS))
+        due = now - self._seconds * (1 - steps_needed / STEPS)
         found = [tp for tp in _first(self._known, limit) if self._known[tp].since <= due]
         return found + _first(self._uncertain, limit - len(found))
 

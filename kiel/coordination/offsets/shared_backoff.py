@@ -1,6 +1,5 @@
 """Spaces the retries of a consumer's offset requests while the coordinator loads the group."""
 
-import collections
 from collections.abc import Iterable
 from typing import Any
 
@@ -18,7 +17,7 @@ class SharedBackoff:
     def __init__(self, tasks: BackgroundTasks) -> None:
         self._tasks = tasks
         self._last_retry_at = float("-inf")
-        self._sleeps: dict[Future[Any], None] = collections.OrderedDict()
+        self._sleeps: dict[Future[Any], None] = {}
 
     @gen.coroutine
     def wait(self, error: Exception, backoff: float, deadline: float) -> Any:
