@@ -1,4 +1,4 @@
-"""A callback's StopIteration is a failure, even where Python 2.7 would end a coroutine with it."""
+"""A callback's StopIteration is a failure, although Tornado would end a coroutine with it."""
 
 import pytest
 from tornado import gen

@@ -3,7 +3,6 @@
 import time
 
 import pytest
-import six
 from tornado import gen, ioloop
 from tornado.concurrent import Future
 
@@ -49,7 +48,6 @@ def test_in_slices_propagates_the_exception_of_a_step():
         yield futures.in_slices(failing())
 
 
-@pytest.mark.skipif(six.PY2, reason="Tornado's own Futures cannot be cancelled")
 @on_loop()
 def test_pass_on_propagates_cancellation():
     source = Future()

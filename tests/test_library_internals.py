@@ -7,7 +7,6 @@ import asyncio
 import concurrent.futures
 import contextlib
 import sys
-import threading
 
 import pytest
 from opentelemetry import context
@@ -53,14 +52,9 @@ def test_running_loop_is_none_outside_an_event_loop():
     assert loop_affinity.running() is None
 
 
-@pytest.mark.parametrize("is_hidden", [False, True])
-def test_loop_affinity_holds_with_and_without_the_loops_thread_id(monkeypatch, is_hidden):
+def test_loop_affinity_rejects_another_thread():
     async def main():
-        loop = asyncio.get_running_loop()
-        assert loop._thread_id == threading.get_ident()
-        with monkeypatch.context() as patch, concurrent.futures.ThreadPoolExecutor() as pool:
-            if is_hidden:
-                patch.delattr(loop, "_thread_id")
+        with concurrent.futures.ThreadPoolExecutor() as pool:
             home = loop_affinity.LoopAffinity()
             assert home.is_mine() and not pool.submit(home.is_mine).result()
 

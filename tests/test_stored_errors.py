@@ -3,7 +3,6 @@ import sys
 import traceback
 
 import pytest
-import six
 
 from kiel.stored_errors import reset_traceback
 
@@ -30,7 +29,6 @@ def test_traceback_does_not_grow(create):
     assert raise_again(error) == raise_again(error) == raise_again(error)
 
 
-@pytest.mark.skipif(six.PY2, reason="errors have no traceback")
 def test_traceback_keeps_its_origin():
     error = original_failure()
     raise_again(error)

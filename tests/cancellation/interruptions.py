@@ -48,8 +48,7 @@ class SteppedLoop(asyncio.SelectorEventLoop):
         return timer
 
     def ready_callbacks(self):
-        # Tornado 5.1 wakes the loop whenever it resumes a coroutine, including the one that calls this.
-        return [handle for handle in self._ready if handle._callback != self._read_from_self]
+        return list(self._ready)
 
     def pending_timers(self):
         self._timers = {key: entry for key, entry in self._timers.items() if not entry[0].cancelled()}

@@ -6,6 +6,7 @@ CI runs a sample of each sweep that needs no real server, and make test-release 
 Set KIEL_EXHAUSTIVE=1 to run every method at every iteration.
 """
 
+import annotationlib
 import ast
 import asyncio
 import contextlib
@@ -89,7 +90,6 @@ def stepped_loop():
         return ioloop.IOLoop.current()
 
     loop = SteppedLoop()
-    # Tornado 5.1's Condition needs a current event loop, which an earlier asyncio.run() has unset.
     asyncio.set_event_loop(loop)
     try:
         with contextlib.closing(loop.run_until_complete(current())):
@@ -171,9 +171,9 @@ def stub_return_types():
 
 def declared_return_types(name, function, stubs):
     """Return the types from the function's annotation, its stubs or its type comment, in that order."""
-    annotation = function.__annotations__.get("return")
+    annotation = annotationlib.get_annotations(function, format=annotationlib.Format.STRING).get("return")
     if annotation:
-        return [str(annotation)]
+        return [annotation]
     if name in stubs:
         return stubs[name]
     comment = re.search(r"# type: \(.*\) -> (.*)", inspect.getsource(function))
@@ -189,7 +189,9 @@ def public_functions():
                 yield "kiel", name, exported
             elif not issubclass(exported, (Exception, kiel.GroupMembershipProtocol)):
                 for method, function in inspect.getmembers(exported, inspect.isfunction):
-                    if function.__module__.startswith("kiel") and not re.match(r"_(?!_a)|handle_.*_response", method):
+                    if function.__module__.startswith("kiel") and not re.match(
+                        r"_(?!_a(?:enter|exit|iter|next))|handle_.*_response", method
+                    ):
                         yield name, method, function
 
 

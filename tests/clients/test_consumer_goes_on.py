@@ -3,7 +3,6 @@ import gc
 import time
 
 import pytest
-import six
 from tornado import gen
 
 from kiel import AuthorizationError, KielError, SingleConsumer, UnknownTopicError, UsageError
@@ -88,7 +87,6 @@ def test_a_topic_that_was_only_unknown_for_a_while_goes_on_where_it_was():
         yield consumer.close()
 
 
-@pytest.mark.skipif(six.PY2, reason="async iterators came with Python 3")
 @on_loop()
 def test_waiting_for_a_record_does_not_grow():
     with ScriptedBroker() as broker:

@@ -25,8 +25,7 @@ pytestmark = pytest.mark.embedded
 SHORT = dict(session_timeout_ms=2000)
 
 
-# (Python 2 writes half of a surrogate pair, too.)
-UNWRITABLE = u"\ud800" if str is not bytes else b"\xff"
+UNWRITABLE = u"\ud800"
 
 
 @pytest.fixture
@@ -440,7 +439,6 @@ def test_settings_that_can_not_be_right(bad):
         ManagedConsumer("localhost", **dict(dict(group="group", topics=["events"]), **bad))
 
 
-@pytest.mark.skipif(str is bytes, reason="Python 2 makes no difference between text and bytes there")
 def test_a_pattern_for_bytes():
     with pytest.raises(ConfigurationError, match="topics .*string"):
         ManagedConsumer("localhost", "group", re.compile(b"events"))

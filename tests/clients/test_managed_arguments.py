@@ -9,11 +9,6 @@ from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_2_0
 from tests.support.waiting import failure, until
 
-# (Python 2 writes half of a surrogate pair, too.)
-UNWRITABLE = u"\ud800"
-
-
-# (Python 2 writes half of a surrogate pair, too.)
 UNWRITABLE = u"\ud800"
 
 

@@ -1001,10 +1001,7 @@ def test_the_same_failure_is_logged_once_and_counted(logbook):
     ({}, {"headers": {"retries": 3}}, "the header retries must be a string, bytes"),
     ({"serializer": lambda message: message}, {}, "the serializer's result must be a string, bytes"),
     ({"serializer": None}, {"message": {1, 2}}, "cannot serialize a set as JSON"),
-    pytest.param(
-        {"serializer": bytes}, {"message": 5}, "a value with serializer=bytes must be a string, bytes",
-        marks=pytest.mark.skipif(str is bytes, reason="bytes() writes a number's digits on Python 2"),
-    ),
+    ({"serializer": bytes}, {"message": 5}, "a value with serializer=bytes must be a string, bytes"),
 ])
 @on_loop(timeout=10)
 def test_what_is_wrong_with_a_record_is_named(logbook, settings, record, said):

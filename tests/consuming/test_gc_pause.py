@@ -31,7 +31,7 @@ def test_gc_state_is_restored_after_each_slice(is_enabled, count):
     assert one.values[0] == (is_enabled and count < GC_PAUSE_MIN_RECORDS)
 
 
-@pytest.mark.skipif(not hasattr(os, "register_at_fork"), reason="Python 2.7 and Windows have no fork hooks")
+@pytest.mark.skipif(not hasattr(os, "register_at_fork"), reason="Windows has no fork hooks")
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.real_time
 def test_child_forked_during_a_gc_pause_has_gc_enabled():

@@ -4,22 +4,16 @@ import asyncio
 import collections
 import contextlib
 import statistics
-import sys
 
 import pytest
-import tornado
 from tornado import gen
 
 import kiel
 from kiel.connection.connection import Connection
 from tests.support.embedded import embedded_cluster
 
-pytestmark = pytest.mark.skipif(tornado.version_info < (6,), reason="Tornado 5 resumes coroutines in other iterations")
-
 WARM_UP = 6
 SAMPLES = 9
-# Python 3.12 can start a handler's task without an event-loop iteration.
-HAS_EAGER_TASKS = sys.version_info >= (3, 12)
 SETTINGS = {"auto_offset_reset": "earliest", "auto_commit_interval_ms": 600000, "max_wait_time": 20000}
 
 
@@ -144,9 +138,9 @@ def count(monkeypatch):
     "consume_loop, iterations, to_handler",
     [
         (gen_loop, 2, 1),
-        (plain_handler, 2, 1) if HAS_EAGER_TASKS else (plain_handler, 4, 2),
-        (native_handler, 3, 1) if HAS_EAGER_TASKS else (native_handler, 4, 2),
-        (gen_handler, 6, 1) if HAS_EAGER_TASKS else (gen_handler, 7, 2),
+        (plain_handler, 2, 1),
+        (native_handler, 3, 1),
+        (gen_handler, 6, 1),
     ],
 )
 def test_record_costs_one_request_and_no_timer(count, consume_loop, iterations, to_handler):

@@ -32,21 +32,14 @@ def sources(folder):
     return [os.path.join(each, name) for each, _, names in os.walk(folder) for name in names if name.endswith(".py")]
 
 
-def runtime_imports(node):
-    """Yield the entries of coordination/ that a module imports, except under ``if False:``."""
-    names = []
-    if isinstance(node, ast.Import):
-        names = [alias.name for alias in node.names]
-    elif isinstance(node, ast.ImportFrom):
-        names = ["%s.%s" % (node.module, alias.name) for alias in node.names]
-    elif isinstance(node, ast.If) and ast.dump(node.test) == ast.dump(ast.parse("False").body[0].value):
-        return
-    for name in names:
-        if name.startswith("kiel.coordination."):
-            yield name.split(".")[2]
-    for child in ast.iter_child_nodes(node):
-        for name in runtime_imports(child):
-            yield name
+def runtime_imports(module):
+    """Yield the entries of coordination/ that a module imports, except lazily for its annotations."""
+    for node in ast.walk(module):
+        if isinstance(node, (ast.Import, ast.ImportFrom)) and not node.is_lazy:
+            prefix = "%s." % node.module if isinstance(node, ast.ImportFrom) else ""
+            for alias in node.names:
+                if (prefix + alias.name).startswith("kiel.coordination."):
+                    yield (prefix + alias.name).split(".")[2]
 
 
 def test_coordination_has_at_most_20_entries():
@@ -73,9 +66,9 @@ def test_shared_modules_import_no_package():
         assert set(runtime_imports(parse(os.path.join(COORDINATION, name + ".py")))) <= SHARED_MODULES, name
 
 
-def test_imports_for_type_comments_are_ignored():
-    source = "from kiel.coordination import starts\nif False:\n    import kiel.coordination.skips\n"
-    source += "def f():\n    from kiel.coordination.offsets.commits import Commits\n"
+def test_lazy_imports_are_ignored():
+    source = "from kiel.coordination import starts\nlazy from kiel.coordination.skips import a\n"
+    source += "def f():\n    import kiel.coordination.offsets.commits\n"
     assert list(runtime_imports(ast.parse(source))) == ["starts", "offsets"]
 
 
@@ -83,10 +76,12 @@ def test_only_offsets_uses_the_components_of_group_offsets():
     package = os.path.join(COORDINATION, "offsets")
     components = re.findall(r"self\.(\w+) = [A-Z]\w+\(", read(os.path.join(package, "group_offsets.py")))
     assert {"commits", "sender", "step"} < set(components)
-    # Python 2.7 cannot parse every module, so this relies on the usual names of a GroupOffsets.
+    # This relies on the usual names of a GroupOffsets.
     use = re.compile(r"(?:\b_?|group_)offsets\.(?:%s)\b" % "|".join(components))
     found = []
     for path in sorted(set(sources(ROOT)) - set(sources(package))):
-        lines = [line for line in read(path).splitlines() if not line.lstrip().startswith("from kiel.")]
+        lines = [
+            line for line in read(path).splitlines() if not line.lstrip().startswith(("from kiel.", "lazy from kiel."))
+        ]
         found += ["%s: %s" % (path, line.strip()) for line in lines if use.search(line)]
     assert found == []

@@ -3,7 +3,6 @@
 import time
 
 import pytest
-import six
 from tornado import gen
 from tornado.concurrent import Future
 
@@ -165,7 +164,6 @@ class AwaitedSchema(Serde):
         return Deferred(len(value), encode)
 
 
-@pytest.mark.skipif(six.PY2, reason="schemas require Python 3")
 @pytest.mark.parametrize("iterations", range(4))
 @on_loop(timeout=30)
 def test_block_during_a_schema_lookup_fails_no_record(iterations):

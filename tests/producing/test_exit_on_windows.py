@@ -4,7 +4,6 @@ import subprocess
 import sys
 
 import pytest
-import tornado
 
 PROGRAM = """
 import asyncio, sys
@@ -36,10 +35,7 @@ async def main():
 asyncio.run(main())
 """
 
-pytestmark = [
-    pytest.mark.real_time,
-    pytest.mark.skipif(tornado.version_info < (6, 4), reason="Tornado stops its selector thread since 6.4"),
-]
+pytestmark = pytest.mark.real_time
 
 
 def stderr_after(cluster, ending):

@@ -3,7 +3,6 @@
 import itertools
 
 import pytest
-import six
 from tornado import gen
 
 from kiel import exc, futures
@@ -210,7 +209,6 @@ def test_produce_many_passes_the_backlog_of_a_topic_that_fails(cluster, logbook,
     logbook.allow("records were not acknowledged")
 
 
-@pytest.mark.skipif(six.PY2, reason="Futures cannot be cancelled")
 @pytest.mark.parametrize("call", [produce_and_flush, produce_many])
 @on_loop()
 def test_cancelled_calls_hold_up_no_others(cluster, call):

@@ -4,7 +4,6 @@ import asyncio
 import socket
 
 import pytest
-import tornado
 from tornado import tcpclient
 
 from kiel import Producer, clock
@@ -56,13 +55,12 @@ def custom_mechanism(step, monkeypatch):
     return {"sasl": Custom()}
 
 
-needs_tornado_6_6 = pytest.mark.skipif(tornado.version_info < (6, 6), reason="gen.coroutine ignores cancellation")
 each_step = pytest.mark.parametrize(
     "settings_for",
     [
         dns_lookup,
-        pytest.param(token_provider, marks=needs_tornado_6_6),
-        pytest.param(custom_mechanism, marks=needs_tornado_6_6),
+        token_provider,
+        custom_mechanism,
     ],
 )
 

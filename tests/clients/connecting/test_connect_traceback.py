@@ -4,7 +4,6 @@ import os
 import traceback
 
 import pytest
-import six
 
 import kiel
 from tests.support.loop import on_loop
@@ -13,7 +12,6 @@ from tests.support.scripted import ScriptedBroker
 PACKAGE = os.path.dirname(kiel.__file__) + os.sep
 
 
-@pytest.mark.skipif(six.PY2, reason="exceptions have no __traceback__")
 @pytest.mark.parametrize(
     "create",
     [kiel.Producer, kiel.SingleConsumer, lambda brokers: kiel.ManagedConsumer(brokers, "g", ["t"])],

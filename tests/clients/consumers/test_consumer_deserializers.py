@@ -5,7 +5,6 @@ import errno
 import uuid
 
 import pytest
-import six
 from tornado import gen
 from tornado.concurrent import Future
 
@@ -18,8 +17,7 @@ from tests.support.loop import on_loop
 from tests.support.single_consumers import single_consumer, take
 from tests.support.waiting import failure, until
 
-# A ConnectionError on Python 3
-REFUSED = OSError(errno.ECONNREFUSED, "registry is down")
+REFUSED = ConnectionRefusedError(errno.ECONNREFUSED, "registry is down")
 
 
 @pytest.fixture(params=["single", "managed", pytest.param("grouped", marks=[pytest.mark.kafka, pytest.mark.slow])])
@@ -106,7 +104,6 @@ def test_pending_deserializer_future_holds_only_its_partition(connect):
         yield consumer.close()
 
 
-@pytest.mark.skipif(six.PY2, reason="Tornado's own Future cannot be cancelled")
 @on_loop()
 def test_cancelled_deserializer_future_retries_its_record(logbook):
     with scripted_group(1) as cluster:

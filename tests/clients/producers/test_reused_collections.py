@@ -4,7 +4,6 @@ import array
 import collections
 
 import pytest
-import six
 
 import kiel
 from tests.support.clients import connected
@@ -22,7 +21,7 @@ def test_produce_many_sends_what_the_collection_held_at_the_call(cluster, kind, 
     numbers = list(range(100))
     makers = {"list": list, "deque": collections.deque, "set": set, "array": lambda each: array.array("i", each)}
     owner = makers[kind](numbers) if kind in makers else dict(zip(numbers, numbers))
-    sending = target.produce_many("events", owner if kind in makers else six.viewvalues(owner))
+    sending = target.produce_many("events", owner if kind in makers else owner.values())
     while owner:
         getattr(owner, "popitem", owner.pop)()
     assert (yield sending) == 100

@@ -1,7 +1,6 @@
 """A producer's allow_auto_create_topics."""
 
 import pytest
-import six
 
 import kiel
 from tests.support.clients import connected
@@ -21,7 +20,6 @@ def test_misspelled_topic_is_an_error_that_names_it(cluster, logbook):
     logbook.expect("evnets")
 
 
-@pytest.mark.skipif(six.PY2, reason="BlockingProducer requires Python 3")
 @pytest.mark.real_time
 def test_blocking_producer_creates_no_topic(cluster, logbook):
     with kiel.BlockingProducer(cluster.brokers, allow_auto_create_topics=False, delivery_timeout_ms=500) as producer:

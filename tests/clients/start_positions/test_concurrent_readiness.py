@@ -3,7 +3,6 @@
 import re
 
 import pytest
-import six
 from tornado import gen
 
 import kiel
@@ -69,7 +68,6 @@ def test_scan_rate_does_not_grow_with_the_topics(cluster, scans, monkeypatch, co
     yield consumer.close()
 
 
-@pytest.mark.skipif(six.PY2, reason="Futures cannot be cancelled")
 @on_loop()
 def test_polling_ends_when_the_last_call_is_cancelled(cluster, scans):
     consumer = yield member(cluster)

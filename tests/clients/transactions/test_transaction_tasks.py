@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 
 import pytest
-import tornado
 from tornado import gen
 
 from kiel import exc
@@ -138,7 +137,6 @@ async def test_one_transaction_commits_batches_of_several_topics(mode, logbook):
         await asyncio.gather(consumer.close(), producer.close())
 
 
-@pytest.mark.skipif(tornado.version_info < (6, 3), reason="gen.coroutine does not keep its own context")
 @on_asyncio
 async def test_gen_coroutine_that_ran_a_transaction_keeps_its_batch():
     @gen.coroutine
