@@ -44,7 +44,13 @@ class LoopThread:
         self._lock = threading.Lock()
         self._is_stopped = False
         started: Any = concurrent.futures.Future()
-        self._thread = threading.Thread(target=self._run, args=(started,), name="kiel-testing", daemon=True)
+        try:
+            self._thread = threading.Thread(target=self._run, args=(started,), name="kiel-testing", daemon=True)
+        except RuntimeError:
+            raise UsageError(
+                "cannot start a test server's thread in this subinterpreter, because it does not allow daemon threads; "
+                "start the server in the main interpreter, or use EmbeddedCluster(threaded=False)"
+            ) from None
         self._thread.start()
         self._loop = started.result()
 

@@ -105,6 +105,21 @@ def test_zookeeper_is_refused(body, brokers, kiel_zookeeper):
     assert "cannot use ZooKeeper in this subinterpreter" in output
 
 
+def test_blocking_producer_is_refused(brokers):
+    body = """
+        with kiel.BlockingProducer(brokers) as producer:
+            producer.produce("events", 1)
+    """
+    output = run_in_subinterpreter(body, brokers=brokers)
+    assert output.startswith("UsageError cannot use a BlockingProducer in this subinterpreter")
+
+
+@pytest.mark.parametrize("server", ["EmbeddedCluster", "EmbeddedRegistry", "EmbeddedZooKeeper"])
+def test_threaded_test_server_is_refused(server):
+    output = run_in_subinterpreter("from kiel import testing\ntesting.%s()" % server)
+    assert output.startswith("UsageError cannot start a test server's thread in this subinterpreter")
+
+
 @pytest.mark.parametrize("codec", ["snappy", "lz4", "zstd"])
 def test_codec_works_or_names_the_cause(codec, brokers):
     body = """

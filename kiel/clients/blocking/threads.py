@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from kiel.clients.blocking import green_threads
+from kiel.exc import UsageError
 
 
 class Latch:
@@ -59,7 +60,14 @@ class DaemonThread:
 
     def start(self, function: Callable[[], None]) -> None:
         """Call `function` in the thread. It runs only once, so an interrupted call can be repeated."""
-        threading.Thread(target=self._run, args=(function,), name=self._name, daemon=True).start()
+        try:
+            thread = threading.Thread(target=self._run, args=(function,), name=self._name, daemon=True)
+        except RuntimeError:
+            raise UsageError(
+                "cannot use a BlockingProducer in this subinterpreter, because it does not allow daemon threads; "
+                "use a Producer under asyncio.run(), or the main interpreter"
+            ) from None
+        thread.start()
 
     def _run(self, function: Callable[[], None]) -> None:
         if not self._claim.acquire(blocking=False):
