@@ -1,7 +1,6 @@
 """Follows docs/upgrading.rst from the released kiel 0.9.3 on Python 2.7 and Kafka 0.9, forward and back.
 
-The new members run the page's listings. Its commands need a Python 3 with kiel's dependencies: $KIEL_PYTHON3, or the
-one in .venv.
+The new members run the page's listings. Only the old members run on Python 2.7.
 """
 
 import os
@@ -10,31 +9,26 @@ import signal
 import sys
 
 import pytest
-import six
 from tornado import gen, ioloop
 
 import kiel
 from tests.docs import blocks
-from tests.support import admin, cache, needs, process
+from tests.support import admin, cache, earlier_version, process
 from tests.support.old_kafka import OldKafka
 from tests.support.waiting import block_until
 
 PAGE = "docs/upgrading.rst"
 KRAFT_PAGE = "docs/kraft.rst"
-PYTHON3 = os.environ.get("KIEL_PYTHON3", os.path.join(cache.ROOT, ".venv", "bin", "python"))
+NEW_PYTHON = earlier_version.on_python_3(cache.ROOT)
 PARTITIONS = 4
 MEMBERS = 2
 # New members stop long before they have handled this many records.
 # They fit in kiel 0.9's max_bytes, as the page requires.
 BACKLOG = 12000
 
-pytestmark = [
-    pytest.mark.release,
-    pytest.mark.timeout(900),
-    pytest.mark.skipif(not six.PY2, reason="the upgrade starts on Python 2.7"),
-]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
-# The application's handler, for both versions. It is slow until the test creates the file "hurry".
+# The application's handler, for Python 2.7 and 3.15. It is slow until the test creates the file "hurry".
 HANDLER = """
 import logging, os
 from tornado import gen
@@ -96,13 +90,8 @@ def new_program(loop):
 
 @pytest.fixture(scope="module")
 def kiel_0_9():
-    """A directory with the package from PyPI."""
-
-    def install(target):
-        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"]
-        process.run(pip + ["--target", target, "kiel==0.9.3"], timeout=300)
-
-    return cache.entry("kiel-0.9.3", install)
+    """The command that starts Python 2.7 with the package from PyPI."""
+    return earlier_version.on_python_2(earlier_version.python_2_packages("kiel==0.9.3", with_dependencies=False))
 
 
 class Group:
@@ -127,7 +116,7 @@ class Group:
         """Run a command, and return its output, including warnings."""
         script = 'kiel() { "$0" -m kiel "$@" 2>&1; }\n' + self._localized(command)
         variables = ["HOME=%s" % self._home, "PYTHONPATH=" + cache.ROOT, "PATH=" + os.environ["PATH"]]
-        output = process.run(["env", "-i"] + variables + ["bash", "-ec", script, PYTHON3])
+        output = process.run(["env", "-i"] + variables + ["bash", "-ec", script, sys.executable]).decode()
         assert "stall other clients" not in output
         assert "pass --offset-storage" not in output
         return output
@@ -160,14 +149,14 @@ class Group:
             loop.close()
         self.sent += len(numbers)
 
-    def start(self, package, program, count=MEMBERS):
+    def start(self, python, program, count=MEMBERS):
         """Start members, and return them once each is handling records."""
         self.refill_backlog()
         members = [process.Server("kiel-member-") for _ in range(count)]
         self._members += members
         for member in members:
             open(os.path.join(member.directory, "handled"), "w").close()
-            member.start(["env", "PYTHONPATH=" + package, sys.executable, "-c", HANDLER + self._localized(program)])
+            member.start([*python, "-c", HANDLER + self._localized(program)])
 
         def are_handling():
             assert all(member.running for member in members), self._logs()
@@ -220,8 +209,6 @@ class Group:
 
 @pytest.fixture
 def group(zookeeper, tmpdir):
-    if not os.path.exists(PYTHON3):
-        needs.missing("the commands need Python 3: run make test, or set KIEL_PYTHON3")
     with OldKafka("0.9.0.1", zookeeper.address, {"num.partitions": PARTITIONS}) as broker:
         block_until(lambda: admin.topics_of(broker.port, "orders").get("orders"))
         group = Group(broker, tmpdir)
@@ -239,17 +226,17 @@ def test_upgrade_and_rollback_handle_each_record_once(group, kiel_0_9, record_pr
     group.drain(group.start(kiel_0_9, OLD_PROGRAM))
 
     # The upgrade, a later deploy of one member, and the rollback
-    first, second = group.start(cache.ROOT, program)
+    first, second = group.start(NEW_PYTHON, program)
     group.stop([first])
-    group.stop_with_backlog([second] + group.start(cache.ROOT, program, count=1))
+    group.stop_with_backlog([second] + group.start(NEW_PYTHON, program, count=1))
     group.copy_offsets(copy_back)
     group.drain(group.start(kiel_0_9, OLD_PROGRAM))
 
     # An upgrade that keeps the offsets in ZooKeeper, their move to Kafka, and the rollback from there
     in_zookeeper = replaced(program, "topics=", 'offset_storage="zookeeper", topics=')
-    group.stop_with_backlog(group.start(cache.ROOT, in_zookeeper))
+    group.stop_with_backlog(group.start(NEW_PYTHON, in_zookeeper))
     group.copy_offsets(move_to_kafka)
-    group.stop_with_backlog(group.start(cache.ROOT, program))
+    group.stop_with_backlog(group.start(NEW_PYTHON, program))
     group.copy_offsets(copy_back)
     group.drain(group.start(kiel_0_9, OLD_PROGRAM))
 
