@@ -69,8 +69,10 @@ test-modes: test-setup
 	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync $(MODES)
 
 test-lazy-imports: export PYTHON_LAZY_IMPORTS := all
+# pytest's import hook for assertions fails under lazy imports.
+test-lazy-imports: ASSERTIONS := --assert=plain
 $(MODES): test-%: $(VENV)/test.stamp
-	$(WITHOUT_COMPILER) $(VENV)/bin/pytest --quiet --durations 5 --mode $*
+	$(WITHOUT_COMPILER) $(VENV)/bin/pytest --quiet --durations 5 -W error $(ASSERTIONS) --mode $*
 
 # The environments are new for each run, and outside the checkout.
 test-installed: $(TOOLS)/stamp

@@ -12,6 +12,9 @@ UNSAMPLED_FILES = (
     "tests/simulation/test_traces.py",
     "tests/testing/test_remote.py",
 )
+# A simulated crash abandons a process's coroutines and clients, which Python warns about.
+SIMULATED = ("tests/simulation/", "tests/programs/")
+WARNINGS_AS_ERRORS = pytest.mark.filterwarnings("error")
 
 
 def is_quick(item: pytest.Function) -> bool:
@@ -19,7 +22,10 @@ def is_quick(item: pytest.Function) -> bool:
 
 
 def mark_sample(items: list[pytest.Function]) -> None:
-    """Mark the first case of each file's first quick tests, except property tests, as ``sample``."""
+    """Mark the first case of each file's first quick tests, except property tests, as ``sample``.
+
+    Those that need neither real nor simulated servers run as under ``-W error``.
+    """
     sampled = collections.defaultdict(set)
     for item in filter(is_quick, items):
         path, _, test = item.nodeid.split("[")[0].partition("::")
@@ -32,3 +38,5 @@ def mark_sample(items: list[pytest.Function]) -> None:
         elif not is_property_test and test not in sampled[path] and len(sampled[path]) < TESTS_PER_FILE:
             sampled[path].add(test)
             item.add_marker(pytest.mark.sample)
+            if not path.startswith(SIMULATED) and not item.get_closest_marker("kafka"):
+                item.add_marker(WARNINGS_AS_ERRORS, append=False)

@@ -1,7 +1,7 @@
 """Runs tests under uvloop, eager tasks or lazy imports: ``pytest --mode NAME``.
 
 Without paths, pytest runs the mode's sample. The two event-loop modes apply to every new loop of pytest's process.
-Lazy imports also apply to child processes, and require PYTHON_LAZY_IMPORTS=all when pytest starts.
+Lazy imports also apply to child processes, and require PYTHON_LAZY_IMPORTS=all and ``--assert=plain``.
 """
 
 import asyncio

@@ -1,6 +1,7 @@
 import re
 import subprocess
 import sys
+import warnings
 
 import pytest
 
@@ -20,9 +21,14 @@ def test_cases(case):
     pass
 """
 
-pytestmark = pytest.mark.slow
+
+def test_warning_fails_a_test_of_the_sample(request):
+    assert request.node.get_closest_marker("sample")
+    with pytest.raises(DeprecationWarning):
+        warnings.warn("deprecated", DeprecationWarning)
 
 
+@pytest.mark.slow
 def test_sample_has_the_first_quick_case_of_the_first_tests(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", ROOT)
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
