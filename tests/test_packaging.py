@@ -19,7 +19,7 @@ def output_of(program):
 
 
 def test_optional_modules_are_imported_on_first_use():
-    optional = "{'kazoo', 'snappy', 'cramjam', 'lz4', 'zstandard', 'tornado.web', "
+    optional = "{'kazoo', 'snappy', 'cramjam', 'zstandard', 'tornado.web', "
     optional += "'kiel.clients.admin', 'kiel.processing'}"
     program = "import sys, kiel; print(*%s & set(sys.modules)); " % optional
     program += "print(kiel.clients.GroupedConsumer is kiel.GroupedConsumer)"

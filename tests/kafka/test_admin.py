@@ -37,7 +37,7 @@ RETENTION_MS = str(10**13)
 def admin_of(servers, **options):
     admin = Admin(servers.bootstrap, **options)
     yield admin.connect()
-    raise gen.Return(admin)
+    return admin
 
 
 @gen.coroutine

@@ -67,7 +67,7 @@ def read_log(servers, topic, at_least):
     while len(records) < at_least or any(reader.lag(topic).values()):
         records += yield reader.consume_records(topic, start=reader.BEGINNING)
     yield reader.close()
-    raise gen.Return(records)
+    return records
 
 
 @gen.coroutine

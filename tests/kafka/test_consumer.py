@@ -38,7 +38,7 @@ def produce(servers, topic, values, **options):
     ]
     results = yield [producer.produce(topic, value, **call) for value, call in zip(values, calls)]
     yield producer.close()
-    raise gen.Return(results)
+    return results
 
 
 # Times

@@ -41,7 +41,7 @@ def grouped_consumer(kafka, group, zookeeper, **options):
     options.update(zk_session_timeout_ms=LONG_SESSION_MS)
     consumer = kiel.GroupedConsumer(kafka.bootstrap, group, zookeeper.address, **options)
     yield consumer.connect()
-    raise gen.Return(consumer)
+    return consumer
 
 
 @pytest.mark.parametrize("has_pattern", [False, True])

@@ -40,10 +40,10 @@ def values_until(consumer, topic, last):
     @gen.coroutine
     def has_last():
         values.extend(value for value, _ in (yield consumer.consume(topic)))
-        raise gen.Return(last in values)
+        return last in values
 
     yield until(has_last, describe=lambda: values)
-    raise gen.Return(values)
+    return values
 
 
 # Kafka 0.9 first applies retention 30 s after it starts.
@@ -59,7 +59,7 @@ def test_only_the_expired_records_are_skipped(request, zookeeper, logbook, versi
         managed = yield member_of(broker, name + "-managed", **settings)
         grouped = yield grouped_member_of(broker, zookeeper, name + "-grouped", **settings)
         yield [managed.wait_until_ready(), grouped.wait_until_ready()]
-        raise gen.Return([managed, grouped])
+        return [managed, grouped]
 
     with broker_of(request, version, topic) as broker:
         producer = yield connected(kiel.Producer(broker.bootstrap))

@@ -26,14 +26,14 @@ FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH = 70, 71
 def noting(servers, **options):
     consumer = Noting(servers.bootstrap, deserializer=int, **dict(REAL_BROKER_TIMEOUTS, **options))
     yield consumer.connect()
-    raise gen.Return(consumer)
+    return consumer
 
 
 @gen.coroutine
 def producer_of(servers):
     producer = Producer(servers.bootstrap, serializer=lambda value: b"%d" % value)
     yield producer.connect()
-    raise gen.Return(producer)
+    return producer
 
 
 class Meddler(Client):

@@ -7,6 +7,7 @@ import pytest
 from kiel import Producer, compression
 from kiel.protocol import records
 from tests.compression import codecs
+from tests.support import needs
 from tests.support.clients import consumer_of
 from tests.support.consuming import gathered
 from tests.testing.wire import Wire
@@ -92,8 +93,8 @@ all_codecs = pytest.mark.parametrize("codec", ("none",) + codecs.NAMES)
 
 
 def skip_unless_supported(client, codec):
-    if client is KafkaPython and codec == "lz4":
-        pytest.importorskip("lz4", reason="kafka-python needs the lz4 package, which has no wheel for Python 3.15")
+    if client is KafkaPython and codec == "lz4" and not kafka_python.codec.has_lz4():
+        needs.missing("kafka-python needs the lz4 package: pip install lz4")
 
 
 def run(main):

@@ -99,7 +99,7 @@ def with_a_batch(consumer, other, topic):
     while not (batch and len(other.share) == 1):
         handled += places_of(batch)
         batch = yield consumer.consume_records(topic)
-    raise gen.Return((handled, batch))
+    return (handled, batch)
 
 
 @gen.coroutine

@@ -61,7 +61,7 @@ class Group(object):
         for topic, count in self.topics.items():
             servers.create_topic(topic, partitions=count)
         self.app = None
-        self.members = collections.OrderedDict()
+        self.members = {}
         self.produced = []
         self._producing = True
         self.ended = self._produce()

@@ -7,7 +7,6 @@ import pytest
 from tornado import gen, httpclient, httpserver, testing, web
 
 from kiel import clients, constants, exc
-from tests.compression import codecs
 from tests.docs import blocks
 from tests.support.clients import connected
 from tests.support.loop import on_loop
@@ -39,7 +38,7 @@ class Orders(web.RequestHandler):
         self.write(json.dumps([order["number"] for order in orders]))
 
 
-@pytest.mark.parametrize("compression", [constants.GZIP, constants.SNAPPY if "snappy" in codecs.NAMES else None])
+@pytest.mark.parametrize("compression", [constants.GZIP, constants.SNAPPY])
 @on_loop(timeout=100)
 def test_modulo_producer_feeds_two_grouped_consumers_in_a_web_application(kafka, zookeeper, compression):
     topic = new_topic(kafka)

@@ -12,8 +12,8 @@ BENCHMARK = os.path.join(ROOT, "benchmarks", "loop.py")
 
 
 @pytest.fixture
-def environment(tmpdir):
-    return flights.environment(str(tmpdir))
+def environment():
+    return flights.environment()
 
 
 def run(environment, *arguments):

@@ -16,7 +16,7 @@ def connected(servers, **options):
     options.setdefault("serializer", lambda message: message)
     made = Producer(servers.bootstrap, **options)
     yield made.connect()
-    raise gen.Return(made)
+    return made
 
 
 @gen.coroutine
@@ -25,7 +25,7 @@ def reader_of(servers, topic):
     consumer = SingleConsumer(servers.bootstrap, deserializer=bytes)
     yield consumer.connect()
     yield consumer.determine_offsets(topic, SingleConsumer.BEGINNING)
-    raise gen.Return(consumer)
+    return consumer
 
 
 @gen.coroutine
@@ -35,7 +35,7 @@ def read(consumer, topic, count):
     while len(found) < count:
         found += yield consumer.consume_records(topic)
     yield consumer.close()
-    raise gen.Return(found)
+    return found
 
 
 @pytest.mark.parametrize("acks, compression", [("all", None), ("all", "gzip"), (1, None), (0, "gzip")])

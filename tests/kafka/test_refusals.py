@@ -56,7 +56,7 @@ def told(options, port):
         error = yield failure(client.connect())
         assert relay.count <= MOST_TRIES
     relay.stop()
-    raise gen.Return(error)
+    return error
 
 
 @on_loop(timeout=60)
@@ -85,7 +85,7 @@ def refused(client, call):
     error = getattr(error, "cause", None) or error
     assert isinstance(error, AuthorizationError), repr(error)
     yield client.close()
-    raise gen.Return(error.about)
+    return error.about
 
 
 @on_loop(timeout=60)

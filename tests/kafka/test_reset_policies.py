@@ -114,7 +114,7 @@ def read_until(consumer, topic, is_done, values):
     @gen.coroutine
     def read():
         values.extend((yield consumer.consume(topic)))
-        raise gen.Return(is_done())
+        return is_done()
 
     yield until(read, 60, describe=lambda: (topic, values))
 
@@ -129,7 +129,7 @@ def received_after_reset(broker, consumers, topic):
     yield write(broker, topic, [NEXT])
     for name, consumer in consumers.items():
         yield read_until(consumer, topic, lambda: NEXT in received[name], received[name])
-    raise gen.Return({name: values[:-1] for name, values in received.items()})
+    return {name: values[:-1] for name, values in received.items()}
 
 
 @pytest.mark.parametrize("version", ["0.9.0.1", "4.4.0"])

@@ -85,7 +85,7 @@ def log_of(servers, count):
     log = {}
     for record in records:
         log.setdefault(record.partition, []).append((record.offset, record.value))
-    raise gen.Return(log)
+    return log
 
 
 def last_fetch(port):

@@ -39,7 +39,7 @@ def apps_of(topic, zookeeper, options):
     ]
     yield [consumer.connect() for consumer in consumers]
     starts = SingleConsumer.BEGINNING, None, None
-    raise gen.Return([App(consumer, topic, start=start) for consumer, start in zip(consumers, starts)])
+    return [App(consumer, topic, start=start) for consumer, start in zip(consumers, starts)]
 
 
 @gen.coroutine
@@ -84,7 +84,7 @@ def produce_until(is_done, producer, topic, pause):
         results = yield [producer.produce(topic, value) for value in range(sent, sent + 200)]
         sent += len(results)
         yield gen.sleep(pause)
-    raise gen.Return(sent)
+    return sent
 
 
 @pytest.mark.slow

@@ -90,7 +90,7 @@ class Trial:
         port = yield shop_example.start(shop, shop_example.SERVE, *self._options)
         yield httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/health" % port)
         yield until(lambda: "group archive: this member is now assigned" in shop.log(), describe=self.logs)
-        raise gen.Return(port)
+        return port
 
     @gen.coroutine
     def _stop_shop(self, shop):
@@ -140,7 +140,7 @@ class Trial:
         yield until(lambda: len(invoices) == ends[0])
         assert (yield reader.end_offsets("rejects")) == {0: 0}
         yield [reader.close(), loop]
-        raise gen.Return([(int(each.value["id"]), each.timestamp / 1000.0) for each in invoices])
+        return [(int(each.value["id"]), each.timestamp / 1000.0) for each in invoices]
 
     @gen.coroutine
     def repair_and_check(self, is_held):
@@ -161,7 +161,7 @@ class Trial:
         delays = [at - self.sent_at[number] for number, at in writes if not (number in backlog and is_held(number))]
         catch_up = max(at for number, at in writes if number in backlog) - repaired_at
         text = "%d orders, longest stall %.1f s (billing %.1f s), backlog of %d stored in %.1f s"
-        raise gen.Return(text % (total, max(delays), billing_stall, len(backlog), catch_up))
+        return text % (total, max(delays), billing_stall, len(backlog), catch_up)
 
 
 class Browsers:
@@ -204,7 +204,7 @@ class Browsers:
         length = int(headers.get(b"Content-Length", 0))
         content = (yield stream.read_bytes(length)) if length else b""
         self._idle[port].append(stream)
-        raise gen.Return((int(head.split()[1]), headers.get(b"Location"), content))
+        return (int(head.split()[1]), headers.get(b"Location"), content)
 
     @gen.coroutine
     def _order(self, number):

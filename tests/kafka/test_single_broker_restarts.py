@@ -57,7 +57,7 @@ class Trial:
         consumer = yield connected(self.consumer(**options))
         self._loops[consumer] = self._loop(consumer)
         yield consumer.wait_until_ready()
-        raise gen.Return(consumer)
+        return consumer
 
     def stop_member(self, consumer):
         return gen.multi([consumer.close(), self._loops.pop(consumer)])

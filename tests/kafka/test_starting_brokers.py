@@ -55,7 +55,7 @@ def test_handover_skips_nothing_and_a_new_group_replays_nothing(version, servers
         options.update(common, zk_session_timeout_ms=LONG_SESSION_MS)
         name = "%s-%d" % (group, kafka.port)
         consumer = yield connected(kiel.GroupedConsumer(kafka.bootstrap, name, running_zookeeper.address, **options))
-        raise gen.Return(Bearing(consumer, TOPIC))
+        return Bearing(consumer, TOPIC)
 
     @gen.coroutine
     def produce(value):

@@ -43,7 +43,7 @@ def release_at(opener, port):
     except kiel.exc.BrokerConnectionError:
         return
     connection.close()
-    raise gen.Return(releases.implied(connection.versions))
+    return releases.implied(connection.versions)
 
 
 class SecuredKafka(OldKafka):

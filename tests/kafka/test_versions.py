@@ -17,7 +17,7 @@ from tornado import gen
 from kiel import CooperativeStickyProtocol, GroupedConsumer, ManagedConsumer, Producer, SingleConsumer
 from kiel.exc import UnsupportedVersionError
 from tests.kafka.test_foreign_tools import check_console_consumers
-from tests.support import maven, needs
+from tests.support import delayed_requests, maven, needs
 from tests.support.clients import REAL_SESSION_MS
 from tests.support.consoles import kafka_with_consoles, number_of
 from tests.support.consulting import doctor
@@ -89,14 +89,14 @@ def needed(future):
     assert isinstance(cause, UnsupportedVersionError), repr(error)
     named = re.search(r"Kafka (\d+\.[\d.]*\d)", str(cause))
     assert named or "Kafka 3 or earlier" in str(cause), str(cause)
-    raise gen.Return(named.group(1) if named else "no")
+    return named.group(1) if named else "no"
 
 
 @gen.coroutine
 def producer_of(kafka, **options):
     producer = Producer(kafka.bootstrap, **options)
     yield producer.connect()
-    raise gen.Return(producer)
+    return producer
 
 
 def grouped_consumer(kafka, group, zookeeper, **options):
@@ -113,7 +113,7 @@ def everything(kafka, topic, count, **options):
         assert time.time() < end, found
         found += yield consumer.consume_records(topic, start=consumer.BEGINNING)
     yield consumer.close()
-    raise gen.Return(found)
+    return found
 
 
 @on_loop(timeout=60)
@@ -425,9 +425,7 @@ def test_transactions(kafka, note):
 @on_loop(timeout=100)
 def test_delayed_requests_are_fenced(kafka, logbook):
     if kafka.number < (2, 8):
-        pytest.skip("the intercepting proxy needs Python 3 and flexible versions")
-    from tests.support import delayed_requests
-
+        pytest.skip("the intercepting proxy needs flexible versions")
     yield delayed_requests.check_failed_record_is_fenced(kafka.bootstrap[0], "delayed-produce")
     yield delayed_requests.check_delayed_commit_is_fenced(kafka.bootstrap[0], "delayed-commit")
     logbook.expect("the outcome is unknown")

@@ -61,7 +61,7 @@ def consume_with_two_members(servers, topic, join, values):
     yield produce(servers, topic, values[1::2])
     yield until(lambda: sum(len(app.handled) for app in apps) >= len(values))
     yield [app.stop() for app in apps]
-    raise gen.Return(sorted(value for app in apps for value in app.values))
+    return sorted(value for app in apps for value in app.values)
 
 
 @on_loop(timeout=110)

@@ -1,4 +1,1 @@
-"""Runs whole clients under random faults, on a deterministic event loop. See README.rst here.
-
-The modules of this package require Python 3.8.
-"""
+"""Runs whole clients under random faults, on a deterministic event loop. See README.rst here."""

@@ -6,6 +6,7 @@ import errno
 import itertools
 import math
 import os
+import socket
 import struct
 from selectors import EVENT_READ, EVENT_WRITE
 
@@ -48,7 +49,7 @@ class Network:
         self._numbers = itertools.count(1)
         self._context = contextvars.Context()
 
-    def create_socket(self, family, kind):
+    def create_socket(self, family, kind=socket.SOCK_STREAM):
         return Socket(self, family, next(self._numbers))
 
     def call_at(self, when, callback, *args):

@@ -1,4 +1,4 @@
-"""Waits for admin changes, which reach brokers only after the controller has acknowledged them. Python 3 only."""
+"""Waits for admin changes, which reach brokers only after the controller has acknowledged them."""
 
 import kiel
 from tests.support.waiting import until

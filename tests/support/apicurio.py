@@ -1,4 +1,4 @@
-"""Runs a real Apicurio Registry from Maven Central, with in-memory storage (Python 3)."""
+"""Runs a real Apicurio Registry from Maven Central, with in-memory storage."""
 
 import contextlib
 import glob

@@ -1,4 +1,4 @@
-"""Runs a web server or task queue in child processes (Python 3)."""
+"""Runs a web server or task queue in child processes."""
 
 import contextlib
 import os

@@ -1,4 +1,4 @@
-"""Runs a test's native coroutine on its own event loop (Python 3)."""
+"""Runs a test's native coroutine on its own event loop."""
 
 import asyncio
 import functools
@@ -22,9 +22,8 @@ def on_asyncio(test):
         leaked = asyncio.all_tasks() - {asyncio.current_task()}
         assert not leaked
 
+    @functools.wraps(test)
     def begin(*args, **kwargs):
         asyncio.run(run(*args, **kwargs))
 
-    begin.__wrapped__ = test
-    begin.__name__ = test.__name__
     return begin

@@ -1,7 +1,8 @@
-"""Runs Apache Avro's Java library from Maven Central through AvroPeer.java (Python 3)."""
+"""Runs Apache Avro's Java library from Maven Central through AvroPeer.java."""
 
 import json
 import os
+import shutil
 
 from tests.support import cache, java, maven, needs, process
 
@@ -13,7 +14,7 @@ def run_requests(requests):
     """Return the peer's response to each request."""
     name = "avro-" + VERSION
     artifacts = [("org.apache.avro", "avro", VERSION)]
-    if maven.java() is None or not (maven.which("mvn") or os.path.isdir(cache.path(name))):
+    if maven.java() is None or not (shutil.which("mvn") or os.path.isdir(cache.path(name))):
         needs.missing("Apache Avro requires java and mvn (Maven) on PATH")
     jars = cache.entry(name, lambda directory: maven.copy_jars(directory, artifacts))
     command = [maven.java(), *java.SHORT, "-cp", os.path.join(jars, "*"), SOURCE]

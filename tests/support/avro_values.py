@@ -1,4 +1,4 @@
-"""Avro schemas, and encoding without a registry (Python 3)."""
+"""Avro schemas, and encoding without a registry."""
 
 import datetime
 import json

@@ -39,4 +39,4 @@ def next_batch(consumer, topic="t"):
     while True:
         records = yield consumer.consume_records(topic)
         if records:
-            raise gen.Return([record.value for record in records])
+            return [record.value for record in records]

@@ -22,9 +22,8 @@ ZERO = b"\0\0\0\0"
 if IS_LOOPBACK_SYNCHRONOUS:
     import fcntl
 
-Event = type(threading.Event())  # On Python 2.7, threading.Event is a function.
 # The methods in which a job can wait for the test, and those that return whether the wait is over
-WAITS = {Event.wait.__code__: Event.is_set, Future.result.__code__: Future.done}
+WAITS = {threading.Event.wait.__code__: threading.Event.is_set, Future.result.__code__: Future.done}
 
 Poll = collections.namedtuple("Poll", "loop function deadline")
 

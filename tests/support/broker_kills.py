@@ -34,7 +34,7 @@ def kill_brokers_in_turn(servers, victims, rng, topic, groups=()):
         yield gen.sleep(rng.uniform(8, 14))
         yield run_in_thread(servers.start_broker, victim)
         yield run_in_thread(wait_until_in_sync, servers, topic, 3)
-    raise gen.Return(kills)
+    return kills
 
 
 def _coordinators(port, groups):

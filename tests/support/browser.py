@@ -5,6 +5,8 @@ import os
 import shutil
 import tempfile
 
+lazy from selenium import webdriver
+
 from tests.support import kafka, needs
 
 ARGUMENTS = [
@@ -21,10 +23,6 @@ ARGUMENTS = [
 @contextlib.contextmanager
 def browser(*arguments):
     """Yield a Selenium WebDriver for the installed Chromium, with an empty profile that is deleted afterwards."""
-    try:
-        from selenium import webdriver
-    except ImportError:
-        needs.missing("selenium is not installed")
     chromium = shutil.which("chromium")
     driver = shutil.which("chromedriver")
     if not (chromium and driver):

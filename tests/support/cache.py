@@ -39,11 +39,7 @@ def entry(name, build):
 @contextlib.contextmanager
 def locked(lock_path):
     """Hold an exclusive lock between processes. The system releases it if the process dies."""
-    try:
-        os.makedirs(os.path.dirname(lock_path))
-    except OSError:
-        if not os.path.isdir(os.path.dirname(lock_path)):
-            raise
+    os.makedirs(os.path.dirname(lock_path), exist_ok=True)
     import fcntl  # Windows lacks it, and runs no tests that need the cache.
 
     with open(lock_path, "w") as lock:

@@ -61,7 +61,7 @@ def addresses_of(cluster):
 @gen.coroutine
 def connected(consumer):
     yield consumer.connect()
-    raise gen.Return(consumer)
+    return consumer
 
 
 def consumer_of(cluster, **options):

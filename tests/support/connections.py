@@ -16,4 +16,4 @@ def metadata_request():
 @gen.coroutine
 def connected(broker, settings=SETTINGS):
     opened = yield attempts.connect(broker.host, broker.port, settings, set())
-    raise gen.Return(opened)
+    return opened

@@ -13,4 +13,4 @@ def doctor(addresses, *arguments):
     options.complete(chosen)
     shown = []
     document = yield examine_cluster(options.addresses_of(chosen), options.settings_of(chosen), shown.append)
-    raise gen.Return((document, "".join(shown) + report.conclusion(document)))
+    return (document, "".join(shown) + report.conclusion(document))

@@ -1,4 +1,4 @@
-"""Builds histories for tests of the simulation's consumer checks (Python 3)."""
+"""Builds histories for tests of the simulation's consumer checks."""
 
 import dataclasses
 

@@ -37,7 +37,7 @@ def gathered(consumer, topic, count, start=SingleConsumer.BEGINNING, seconds=60,
     while len(found) < count:
         assert time.time() < end, "of %d records %d came: %.300r" % (count, len(found), found)
         found += yield consume(topic, start=start, **options)
-    raise gen.Return(found)
+    return found
 
 
 class Writer(object):

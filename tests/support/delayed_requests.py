@@ -1,4 +1,4 @@
-"""Scenarios in which a delayed request reaches a real broker after newer ones (Python 3, Kafka 2.8)."""
+"""Scenarios in which a delayed request reaches a real broker after newer ones (Kafka 2.8)."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Raises the delivery count of a share group's records (Python 3)."""
+"""Raises the delivery count of a share group's records."""
 
 from tests.share.job_queue import next_batch
 

@@ -16,7 +16,7 @@ def run(exchange, answer):
         try:
             wanted = exchange.send(answer(len(sent), sent[-1]))
         except StopIteration:
-            raise gen.Return(sent)
+            return sent
 
 
 class ScramBroker(object):
@@ -45,8 +45,8 @@ class ScramBroker(object):
         bare, proof = message.rsplit(b",p=", 1)
         said = self._first + b"," + bare
         stored = self.hash(self._sign(self.salted, b"Client Key")).digest()
-        mask = bytearray(self._sign(stored, said))
-        key = bytes(bytearray(one ^ other for one, other in zip(mask, bytearray(base64.b64decode(proof)))))
+        mask = self._sign(stored, said)
+        key = bytes(one ^ other for one, other in zip(mask, base64.b64decode(proof)))
         if self.hash(key).digest() != stored:
             return b"e=invalid-proof"
         return b"v=" + base64.b64encode(self._sign(self._sign(self.salted, b"Server Key"), said))

@@ -1,4 +1,4 @@
-"""One client of each kind on the simulated cluster, for tests that fail its leader or coordinator (Python 3)."""
+"""One client of each kind on the simulated cluster, for tests that fail its leader or coordinator."""
 
 import contextlib
 import functools

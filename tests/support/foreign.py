@@ -8,6 +8,8 @@ import subprocess
 import threading
 import time
 
+lazy import confluent_kafka
+
 from tests.support import java, maven, process
 
 SOURCE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "Member.java")
@@ -86,9 +88,6 @@ class LibrdkafkaMember(Member):
         self._stopping = threading.Event()
 
     def join(self, brokers, group, protocol, topics):
-        # Here, since Python 2.7 has no wheel of it.
-        import confluent_kafka
-
         self.share, self.handled, self.is_member = frozenset(), [], True
         settings = {
             "bootstrap.servers": ",".join(brokers),

@@ -1,4 +1,4 @@
-"""Runs transactions with other clients: Java's, in a subprocess, and librdkafka (Python 3).
+"""Runs transactions with other clients: Java's, in a subprocess, and librdkafka.
 
 Both classes have the same blocking methods. Values are integers, and all records are in partition 0.
 """

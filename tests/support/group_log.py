@@ -183,7 +183,7 @@ def repeats(events):
 
 def told(repeats, since=0):
     """A text for each batch of which records came again; times are in seconds `since` then."""
-    found = collections.OrderedDict()
+    found = {}
     for each in repeats:
         found.setdefault((each.before, each.again), []).append(each.offset)
     text = "[%d] %d to %d, handled by %s at %.3f and by %s at %.3f"

@@ -56,7 +56,7 @@ def checkpoint(consumer, topic, flow):
     while True:
         committed = yield consumer.committed(topic, sorted(ends))
         if all((committed[partition] or 0) > last for partition, last in ends.items()):
-            raise gen.Return(committed)
+            return committed
         yield gen.sleep(0.05)
 
 

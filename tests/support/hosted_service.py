@@ -8,7 +8,7 @@ from tests.docs import blocks
 BACKLOG = 3000
 
 SERVICE = """
-import logging, os, signal, sys, threading, time
+import asyncio, logging, os, signal, sys, threading, time
 from tornado import gen, ioloop
 import kiel
 
@@ -49,9 +49,7 @@ def serve_until_stopped():
     loop.run_sync(lambda: kiel.shut_down(*parts))
 
 def in_thread():
-    if sys.version_info >= (3,):
-        import asyncio
-        asyncio.set_event_loop(loop.asyncio_loop)
+    asyncio.set_event_loop(loop.asyncio_loop)
     serve_until_stopped()
     finished.set()
 
@@ -62,7 +60,7 @@ if ending == "handler":
     serve(*parts)
 else:
     for number in signal.SIGTERM, signal.SIGINT:
-        signal.signal(number, lambda *_: loop.add_callback_from_signal(loop.stop))
+        signal.signal(number, lambda *_: loop.asyncio_loop.call_soon_threadsafe(loop.stop))
     if ending == "hook":
         serve_until_stopped()
     else:

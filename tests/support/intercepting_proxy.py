@@ -1,4 +1,4 @@
-"""A proxy that lets a test read, replace or drop a real broker's responses (Python 3)."""
+"""A proxy that lets a test read, replace or drop a real broker's responses."""
 
 import asyncio
 import collections

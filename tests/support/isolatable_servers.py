@@ -1,4 +1,4 @@
-"""Three real brokers, of which the third can lose its controller or ZooKeeper while clients reach it (Python 3)."""
+"""Three real brokers, of which the third can lose its controller or ZooKeeper while clients reach it."""
 
 import asyncio
 import contextlib

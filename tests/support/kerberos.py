@@ -1,14 +1,14 @@
 """A Kerberos KDC on this machine: Debian's, with a realm, files and a port of its own."""
 import contextlib
 import os
+import shutil
 import socket
+import socketserver
 import struct
 import threading
 import time
 
-from six.moves import socketserver
-
-from tests.support import maven, process
+from tests.support import process
 from tests.support.kafka import free_ports
 
 REALM = "KIEL.TEST"
@@ -42,7 +42,7 @@ KDC_CONF = """\
 
 def lacking():
     """What is not on this machine for a KDC, or None."""
-    missing = [tool for tool in TOOLS if maven.which(tool) is None]
+    missing = [tool for tool in TOOLS if shutil.which(tool) is None]
     return "%s is not on PATH (Debian's package krb5-kdc has it)" % missing[0] if missing else None
 
 

@@ -34,8 +34,6 @@ def on_loop(timeout=30):
                     # This replaces the error with which run_sync() reports the stopped loop.
                     raise outcomes[0] from None
 
-        # On Python 2.7 functools.wraps leaves this out, and pytest finds a test's arguments by it.
-        run.__wrapped__ = test
         return run
 
     return decorate

@@ -50,4 +50,4 @@ def committed_offset(cluster):
     reader = yield member_of(cluster, autocommit=False)
     offsets = yield reader.committed("t")
     yield reader.close()
-    raise gen.Return(offsets[0])
+    return offsets[0]

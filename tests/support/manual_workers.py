@@ -33,7 +33,7 @@ def worker_of(cluster, partitions=(0, 2), **options):
 @gen.coroutine
 def read(worker, count, topic="t"):
     """Return the next `count` values, sorted. The last batch is not acknowledged."""
-    raise gen.Return(sorted((yield gathered(worker, topic, count, start=None))))
+    return sorted((yield gathered(worker, topic, count, start=None)))
 
 
 def until_committed(worker, offsets):

@@ -1,5 +1,6 @@
 """Apache Kafka from Maven Central: downloaded once, kept in $KIEL_CACHE (else .cache in the repository)."""
 import os
+import shutil
 import time
 
 from tests.support import cache, process
@@ -24,23 +25,17 @@ POM = """\
 DEPENDENCY = "<dependency><groupId>%s</groupId><artifactId>%s</artifactId><version>%s</version></dependency>"
 
 
-def which(tool):
-    """The path of a program on PATH, or None."""
-    paths = [os.path.join(folder, tool) for folder in os.environ.get("PATH", "").split(os.pathsep)]
-    return next((path for path in paths if os.path.isfile(path) and os.access(path, os.X_OK)), None)
-
-
 def java():
     """The path of the java program (of JAVA_HOME, or on PATH), or None."""
     home = os.environ.get("JAVA_HOME")
-    return os.path.join(home, "bin", "java") if home else which("java")
+    return os.path.join(home, "bin", "java") if home else shutil.which("java")
 
 
 def lacking(version=KAFKA):
     """What is not on this machine for starting a Kafka, or None."""
     if java() is None:
         return "java is not on PATH"
-    if which("mvn") is None and not os.path.isdir(cache.path("kafka-" + version)):
+    if shutil.which("mvn") is None and not os.path.isdir(cache.path("kafka-" + version)):
         return "mvn (Maven) is not on PATH"
     return None
 

@@ -1,4 +1,4 @@
-"""Scrapes a MetricsHandler and selects samples (Python 3)."""
+"""Scrapes a MetricsHandler and selects samples."""
 
 from prometheus_client.parser import text_string_to_metric_families
 from tornado import httpclient, web

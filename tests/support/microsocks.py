@@ -1,9 +1,10 @@
 """A real SOCKS5 proxy on loopback, which also connects from a loopback address."""
 
 import contextlib
+import shutil
 import socket
 
-from tests.support import maven, needs, process
+from tests.support import needs, process
 from tests.support.kafka import free_ports
 from tests.support.waiting import block_until
 
@@ -12,7 +13,7 @@ class Microsocks:
     """Requires the user "ann" and `password`."""
 
     def __init__(self, password):
-        if not maven.which("microsocks"):
+        if not shutil.which("microsocks"):
             needs.missing("microsocks is not installed")
         (self._port,) = free_ports(1)
         self._password = password

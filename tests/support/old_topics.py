@@ -21,7 +21,7 @@ class Topics:
     def create(self, suffix):
         name = self.prefix + suffix
         yield until(lambda: len(admin.topics_of(self._port, name)[name]) == PARTITIONS, 60)
-        raise gen.Return(name)
+        return name
 
     def delete(self, name):
         path = self._zookeeper.create("/admin/delete_topics/" + name, makepath=True)

@@ -1,4 +1,4 @@
-"""Creates a RecordTracker with a circuit breaker (Python 3)."""
+"""Creates a RecordTracker with a circuit breaker."""
 
 from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.circuit_breaker import CircuitBreaker

@@ -9,7 +9,6 @@ import threading
 import time
 
 # A process group of its own: Ctrl-C in the terminal ends pytest, and what pytest started is ended by it.
-# (preexec_fn is the only way on 2.7; on 3 it isn't safe beside threads.)
 OWN_GROUP = {"start_new_session": True}
 
 # Holds the reading end of a pipe whose only writer is the process that runs the tests. That process writes a line

@@ -1,4 +1,4 @@
-"""Random Avro schemas, their evolutions and their values (Python 3)."""
+"""Random Avro schemas, their evolutions and their values."""
 
 import copy
 import datetime

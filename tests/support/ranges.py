@@ -57,7 +57,7 @@ def drain(consumer, done=None, **options):
     while not done.done():
         values += yield consumer.consume("parts", **options)
     yield done
-    raise gen.Return(sorted(values))
+    return sorted(values)
 
 
 @gen.coroutine
@@ -65,7 +65,7 @@ def two_members(connect, **options):
     """Return the owners of partitions 0 and 1."""
     members = yield [connect(**options), connect(**options)]
     yield until(lambda: sorted(each.allocation["parts"] for each in members) == [[0], [1]])
-    raise gen.Return(sorted(members, key=lambda each: each.allocation["parts"]))
+    return sorted(members, key=lambda each: each.allocation["parts"])
 
 
 @gen.coroutine
@@ -77,4 +77,4 @@ def transact(cluster, partition, *outcomes):
         yield transaction.produce("parts", outcome, partition=partition)
         if outcome != "open":
             yield getattr(transaction, outcome)()
-    raise gen.Return(producer)
+    return producer

@@ -1,4 +1,4 @@
-"""Creates a RecordTracker and confirms its commits (Python 3)."""
+"""Creates a RecordTracker and confirms its commits."""
 
 from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.record_tracker import RecordTracker

@@ -77,7 +77,7 @@ class Relay(tcpserver.TCPServer):
         while True:
             try:
                 onward = yield tcpclient.TCPClient().connect("127.0.0.1", self._target)
-                raise gen.Return(onward)
+                return onward
             except iostream.StreamClosedError:
                 if clock.now() > end:
                     raise

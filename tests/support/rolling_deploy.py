@@ -1,4 +1,4 @@
-"""Replaces the members of a consumer group one at a time while records keep arriving (Python 3)."""
+"""Replaces the members of a consumer group one at a time while records keep arriving."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""Consumers and deserializers that wait for a schema registry (Python 3)."""
+"""Consumers and deserializers that wait for a schema registry."""
 
 import pytest
 

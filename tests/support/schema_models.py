@@ -1,4 +1,4 @@
-"""Defines a model class with each supported library (Python 3)."""
+"""Defines a model class with each supported library."""
 
 import dataclasses
 

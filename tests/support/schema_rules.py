@@ -1,4 +1,4 @@
-"""Adds Confluent's rules to the embedded registry's schemas (Python 3)."""
+"""Adds Confluent's rules to the embedded registry's schemas."""
 
 import pytest
 

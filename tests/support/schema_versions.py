@@ -1,4 +1,4 @@
-"""Two versions of a schema, of which the newer adds an enum symbol (Python 3)."""
+"""Two versions of a schema, of which the newer adds an enum symbol."""
 
 from tests.support.schemas import record
 

@@ -1,4 +1,4 @@
-"""Schemas and helpers for the tests and benchmarks of kiel.schemas (Python 3)."""
+"""Schemas and helpers for the tests and benchmarks of kiel.schemas."""
 
 import struct
 

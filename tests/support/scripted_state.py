@@ -1,6 +1,5 @@
 """The fake broker's state classes, with the history and overrides that scripted tests use."""
 
-import collections
 import copy
 
 from kiel.protocol.join_group import JoinGroupResponseMember
@@ -41,7 +40,7 @@ class ScriptedGroup(ClassicGroup):
     def __init__(self, *args):
         super().__init__(*args)
         self.commits = []
-        self.others = collections.OrderedDict()
+        self.others = {}
 
     def add_dead_member(self, member_id):
         """Add a copy of the leader that never joins, so that rebalances wait until it is removed."""

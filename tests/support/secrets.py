@@ -4,14 +4,12 @@ import collections
 import gc
 import traceback
 
-import six
-
 from kiel.exc import text_of
 
 PASSWORD = "open-sesame"
 WRONG_PASSWORD = "close-barley"
 # With this begin the tokens for Kafka that nobody has signed.
-TOKEN_HEADER = six.ensure_str(base64.b64encode(b'{"alg":"none"}').rstrip(b"="))
+TOKEN_HEADER = base64.b64encode(b'{"alg":"none"}').rstrip(b"=").decode()
 # (RFC 7677 has an example with that last one.)
 SECRETS = (PASSWORD, WRONG_PASSWORD, TOKEN_HEADER, "PRIVATE KEY", "pencil")
 

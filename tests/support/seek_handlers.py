@@ -1,4 +1,4 @@
-"""Handlers for tests of seeks under process() (Python 3)."""
+"""Handlers for tests of seeks under process()."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A share group worker (Python 3): BROKERS GROUP TOPIC LOG. It logs each finished job, and stops when stdin closes."""
+"""A share group worker: BROKERS GROUP TOPIC LOG. It logs each finished job, and stops when stdin closes."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""A simulated cluster with more topics than a consumer group reads (Python 3)."""
+"""A simulated cluster with more topics than a consumer group reads."""
 
 import asyncio
 

@@ -36,4 +36,4 @@ def start(server, script, *options):
     server.start([sys.executable, script, "--port", "0"] + list(options))
     command = re.compile(r"curl -L -d item=book 127.0.0.1:(\d+)/orders")
     found = yield until(lambda: command.search(server.log()), describe=server.log)
-    raise gen.Return(int(found.group(1)))
+    return int(found.group(1))

@@ -1,4 +1,4 @@
-"""Runs a coroutine as an application process against simulated servers (Python 3)."""
+"""Runs a coroutine as an application process against simulated servers."""
 
 import asyncio
 

@@ -10,7 +10,7 @@ from tests.support.consuming import gathered
 def single_consumer(cluster, **options):
     consumer = yield consumer_of(cluster, **dict({"max_wait_time": 50}, **options))
     yield consumer.determine_offsets("t", consumer.BEGINNING)
-    raise gen.Return(consumer)
+    return consumer
 
 
 def take(consumer, count):

@@ -1,4 +1,4 @@
-"""The operator's side of a skip request, step by step. It also runs on Python 2.7, unlike ``kiel groups skip``."""
+"""The operator's side of a skip request, step by step."""
 
 from tornado import gen
 
@@ -23,7 +23,7 @@ class Operator:
 
     @gen.coroutine
     def read(self):
-        raise gen.Return((yield self._channel.read([self._tp]))[self._tp][1])
+        return (yield self._channel.read([self._tp]))[self._tp][1]
 
     @gen.coroutine
     def reply(self, prefix):
@@ -32,22 +32,22 @@ class Operator:
         while clock.now() < deadline:
             text = yield self.read()
             if text.startswith(prefix):
-                raise gen.Return(text[len(prefix) :])
+                return text[len(prefix) :]
             yield gen.sleep(0.2)
 
     @gen.coroutine
     def request(self):
         """Return the token of the member that is ready to skip the record, or None."""
         yield self.write("kiel-skip=requested")
-        raise gen.Return((yield self.reply("kiel-skip=ready,")))
+        return (yield self.reply("kiel-skip=ready,"))
 
     @gen.coroutine
     def confirm(self, token):
         """Return whether the member has skipped the record."""
         yield self.write("kiel-skip=confirmed," + token)
-        raise gen.Return((yield self.reply("kiel-skip=skipped,")) == token)
+        return (yield self.reply("kiel-skip=skipped,")) == token
 
     @gen.coroutine
     def skip(self):
         token = yield self.request()
-        raise gen.Return(token is not None and (yield self.confirm(token)))
+        return token is not None and (yield self.confirm(token))

@@ -1,4 +1,4 @@
-"""A loopback server for a TopicStream, and clients that behave like browsers (Python 3)."""
+"""A loopback server for a TopicStream, and clients that behave like browsers."""
 
 import asyncio
 import json

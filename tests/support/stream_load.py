@@ -1,4 +1,4 @@
-"""Produces at a steady rate while many SSE clients read the topic from a server in another process (Python 3)."""
+"""Produces at a steady rate while many SSE clients read the topic from a server in another process."""
 
 import asyncio
 import contextlib

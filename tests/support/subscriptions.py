@@ -1,4 +1,4 @@
-"""Consumers of every kind, for tests of subscribe() and unsubscribe() (Python 3)."""
+"""Consumers of every kind, for tests of subscribe() and unsubscribe()."""
 
 import asyncio
 import uuid

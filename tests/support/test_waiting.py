@@ -1,3 +1,5 @@
+import asyncio
+
 import pytest
 from tornado import gen
 
@@ -11,7 +13,7 @@ def until_with_coroutine(probe, *args, **options):
     @gen.coroutine
     def probe_later():
         yield gen.moment
-        raise gen.Return(probe())
+        return probe()
 
     return until(probe_later, *args, **options)
 
@@ -82,3 +84,27 @@ def test_at_most_ignores_only_its_timeout():
     yield at_most(0, probe_of(False))
     with pytest.raises(AssertionError, match="member exited"):
         yield at_most(0, probe_of(AssertionError("member exited")))
+
+
+def test_awaits_native_coroutine():
+    results = iter([None, "ready"])
+
+    async def probe():
+        return next(results)
+
+    async def scenario():
+        assert await until(probe) == "ready"
+
+    asyncio.run(scenario())
+
+
+def test_wait_starts_no_task_and_stops_when_cancelled():
+    async def scenario():
+        probes = []
+        waiting = until(lambda: probes.append("cancelled"))
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+        waiting.cancel()
+        await until(lambda: probes.append("other"), accept=lambda _: probes.count("other") == 4)
+        assert probes.count("cancelled") == 1
+
+    asyncio.run(scenario())

@@ -2,9 +2,10 @@
 
 import os
 import re
+import shutil
 from urllib.parse import urlsplit
 
-from tests.support import maven, needs, process
+from tests.support import needs, process
 from tests.support.kafka import free_ports
 from tests.support.waiting import block_until
 
@@ -24,7 +25,7 @@ class Tinyproxy:
     """Forwards to the servers of `urls`, and answers HTTP 403 for all others. It may require a `password`."""
 
     def __init__(self, urls, password=None):
-        if not maven.which("tinyproxy"):
+        if not shutil.which("tinyproxy"):
             needs.missing("tinyproxy is not installed: install tinyproxy-bin")
         (port,) = free_ports(1)
         self.address = "127.0.0.1:%d" % port

@@ -1,5 +1,6 @@
 """An OAuth token endpoint on loopback, and a scripted broker's check of its tokens."""
 
+import asyncio
 import base64
 import collections
 import contextlib
@@ -9,7 +10,6 @@ import threading
 import time
 from urllib.parse import parse_qsl
 
-import six
 from tornado import gen, httputil, ioloop, iostream, netutil, tcpserver
 
 from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse
@@ -26,7 +26,7 @@ Request = collections.namedtuple("Request", ("path", "credentials", "form"))
 
 
 def base64url(data):
-    return six.ensure_str(base64.urlsafe_b64encode(data).rstrip(b"="))
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
 def json_part(document):
@@ -107,19 +107,17 @@ class TokenIssuer(tcpserver.TCPServer):
 
 @gen.coroutine
 def _read_request(stream):
-    line, _, rest = six.ensure_str((yield stream.read_until(b"\r\n\r\n"))).partition("\r\n")
+    line, _, rest = (yield stream.read_until(b"\r\n\r\n")).decode().partition("\r\n")
     headers = httputil.HTTPHeaders.parse(rest)
     body = yield stream.read_bytes(int(headers["Content-Length"]))
     basic = headers.get("Authorization")
     credentials = basic and base64.b64decode(basic[len("Basic ") :]).decode("utf-8")
-    raise gen.Return((Request(line.split()[1], credentials, dict(parse_qsl(six.ensure_str(body)))), headers))
+    return (Request(line.split()[1], credentials, dict(parse_qsl(body.decode()))), headers)
 
 
 @contextlib.contextmanager
 def in_thread(**options):
-    """Run a TokenIssuer on an event loop of its own (Python 3)."""
-    import asyncio
-
+    """Run a TokenIssuer on an event loop of its own."""
     started = queue.Queue()
 
     def serve():
@@ -172,5 +170,5 @@ class TokenCheck:
 
 def parse_login(message):
     """Return the token and the extensions of an OAUTHBEARER message."""
-    pairs = dict(each.split("=", 1) for each in six.ensure_str(bytes(message)).split("\x01")[1:] if each)
+    pairs = dict(each.split("=", 1) for each in bytes(message).decode().split("\x01")[1:] if each)
     return pairs.pop("auth")[len("Bearer ") :], pairs

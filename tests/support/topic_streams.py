@@ -1,4 +1,4 @@
-"""Opens a TopicStream on a new topic (Python 3)."""
+"""Opens a TopicStream on a new topic."""
 
 import contextlib
 

@@ -54,7 +54,7 @@ def producer_of(cluster, **options):
 def connected_producer(cluster, **options):
     producer = producer_of(cluster, **options)
     yield producer.connect()
-    raise gen.Return(producer)
+    return producer
 
 
 @gen.coroutine
@@ -62,7 +62,7 @@ def begin_transaction(producer, consumer=None):
     """Begin a transaction and return it."""
     transaction = producer.transaction(consumer)
     yield transaction.begin()
-    raise gen.Return(transaction)
+    return transaction
 
 
 @gen.coroutine
@@ -118,7 +118,7 @@ def input_consumer(cluster, *values):
     cluster.topics["in"] = {0: 1, 1: 1}
     cluster.put_messages("in", 0, values)
     consumer = yield member_of(cluster, topics=["in"], autocommit=False, deserializer=bytes)
-    raise gen.Return(consumer)
+    return consumer
 
 
 @gen.coroutine
@@ -127,7 +127,7 @@ def consume_singly(consumer, count):
     values = []
     while len(values) < count:
         values += yield consumer.consume("in", max_records=1)
-    raise gen.Return(values)
+    return values
 
 
 @gen.coroutine
@@ -140,7 +140,7 @@ def commit_in_doubt(cluster, response, consumer=None):
     yield producer.produce("t", b"x")
     cluster.brokers[0].on("end_txn", response)
     assert isinstance((yield failure(transaction.commit())), exc.UncertainError)
-    raise gen.Return((producer, transaction))
+    return (producer, transaction)
 
 
 @gen.coroutine
@@ -156,4 +156,4 @@ def consume_with_new_producer(cluster, consumer):
         values += yield consumer.consume("in")
     yield transaction.commit()
     yield other.close()
-    raise gen.Return(values)
+    return values

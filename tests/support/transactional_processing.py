@@ -1,4 +1,4 @@
-"""Transactional process() on a real broker, with either group protocol (Python 3)."""
+"""Transactional process() on a real broker, with either group protocol."""
 
 import asyncio
 import collections

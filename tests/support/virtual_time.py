@@ -8,10 +8,12 @@ has finished or is blocked in Event.wait() or Future.result(). A job that waits 
 on a socket, requires real time. The clock cannot wait for other threads or processes, so a test that starts one fails.
 """
 
+import asyncio
 import contextlib
 import functools
 import os
 import random
+import selectors
 import subprocess
 import sys
 import threading
@@ -19,7 +21,7 @@ import time
 from concurrent.futures.thread import ThreadPoolExecutor, _WorkItem
 from threading import get_ident
 
-from _pytest.monkeypatch import MonkeyPatch  # pytest 4.6 does not export it.
+import pytest
 from tornado import iostream
 
 from kiel import clock
@@ -171,33 +173,15 @@ class VirtualClock:
         return self._real_origin is None and get_ident() == self._thread_id
 
 
-class VirtualPoller:
-    """Wraps the poller of Tornado's own event loop, which Python 2.7 uses."""
-
-    def __init__(self, virtual, poller):
-        self._poller = poller
-        self.poll = functools.partial(virtual.poll, poller.poll)
-
-    def __getattr__(self, name):
-        return getattr(self._poller, name)
-
-
 @contextlib.contextmanager
 def installed():
     """Make kiel, Tornado, asyncio and the `time` module use a new VirtualClock."""
     virtual = VirtualClock()
-    patches = MonkeyPatch()
+    patches = pytest.MonkeyPatch()
 
     def wrap(owner, name, wrapper):
         original = getattr(owner, name)
         patches.setattr(owner, name, lambda *args, **kwargs: wrapper(original, *args, **kwargs))
-
-    def initialize_loop(initialize, loop, impl, **kwargs):
-        initialize(loop, VirtualPoller(virtual, impl), **kwargs)
-
-    def exclusively(method, waker, lock=threading.RLock()):
-        with lock:
-            return method(waker)
 
     def select(real_select, selector, timeout=None):
         return virtual.poll(functools.partial(real_select, selector), timeout)
@@ -214,9 +198,6 @@ def installed():
     wrap(subprocess.Popen, "__init__", virtual.start_process)
     if hasattr(os, "fork"):
         wrap(os, "fork", virtual.start_process)
-    import asyncio
-    import selectors
-
     patches.setattr(time, "monotonic", functools.partial(virtual.read, time.monotonic()))
     # Windows' default event loop has no selector, so Tornado would add a thread.
     for module in (asyncio, asyncio.events) if IS_WINDOWS else ():

@@ -21,7 +21,7 @@ def failure(future):
         result = yield future
     except Exception as error:
         assert secrets.found_in(*secrets.told_by(error)) == []
-        raise gen.Return(error)
+        return error
     raise AssertionError("no error, but %r" % (result,))
 
 
@@ -69,7 +69,7 @@ def until(probe, seconds=TIMEOUT_SECONDS, accept=bool, retry_on=(), interval=Non
                 result = error
             else:
                 if accept(result):
-                    raise gen.Return(result)
+                    return result
             yield gen.sleep(deadline.next_delay(result, interval))
             if waiting.cancelled():
                 return

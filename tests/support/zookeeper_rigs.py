@@ -1,4 +1,4 @@
-"""ZooKeeper clients whose connections a test can interrupt (Python 3)."""
+"""ZooKeeper clients whose connections a test can interrupt."""
 
 import math
 import random
