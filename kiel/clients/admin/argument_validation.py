@@ -1,14 +1,14 @@
 """Validates and normalizes the arguments of admin calls."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Union
+from typing import Any
 
 from kiel import settings
 from kiel.exc import ConfigurationError
 from kiel.type_aliases import TP
 
 # One topic name, several names or {topic: [partitions]}.
-Selection = Union[str, Iterable[str], Mapping[str, Iterable[int]]]
+type Selection = str | Iterable[str] | Mapping[str, Iterable[int]]
 
 MAX_INT32 = 2**31 - 1
 
