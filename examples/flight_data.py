@@ -30,7 +30,7 @@ def folder():
 
 def airlines():
     """{the carrier's code: the airline's name}"""
-    with io.open(os.path.join(folder(), "airlines.csv"), encoding="utf-8") as source:
+    with open(os.path.join(folder(), "airlines.csv"), encoding="utf-8") as source:
         return {row["carrier"]: row["name"] for row in csv.DictReader(source)}
 
 
