@@ -16,9 +16,8 @@ from tornado import gen, ioloop
 lazy from tornado.concurrent import Future
 
 from kiel import clock, escaping, futures
-from kiel.cluster.connection_pool import WITNESS_LANE
+from kiel.cluster.connection_pool import WITNESS_LANE, ConnectionPool, Lane
 from kiel.exc import KielError
-lazy from kiel.cluster.connection_pool import ConnectionPool, Lane
 lazy from kiel.cluster.topic_metadata import TopicMetadataCache
 lazy from kiel.protocol.metadata import MetadataResponseBroker
 

@@ -1,12 +1,11 @@
 """What clients report about offsets in ZooKeeper, which a migration to KRaft leaves behind."""
 
 from kiel import escaping
-from kiel.exc import BrokerError, UnsupportedVersionError
+from kiel.exc import BrokerError, KielError, UnsupportedVersionError
 from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.list_offsets import OffsetRequest
 lazy from kiel.connection import Connection
-lazy from kiel.exc import KielError
 
 log = escaping.logger(__name__)
 

@@ -4,11 +4,10 @@ import collections
 from collections.abc import Callable, Container, Iterator
 
 from kiel import clock
-from kiel.exc import UnknownTopicError
+from kiel.exc import BrokerError, UnknownTopicError
 from kiel.protocol import errors
 from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.primitives import NO_UUID
-lazy from kiel.exc import BrokerError
 lazy from kiel.protocol.leaders import LeaderIdAndEpoch
 lazy from kiel.protocol.metadata import MetadataResponse, MetadataResponsePartition, MetadataResponseTopic
 lazy from kiel.type_aliases import TP
