@@ -14,7 +14,8 @@ UNSAMPLED_FILES = (
 )
 # A simulated crash abandons a process's coroutines and clients, which Python warns about.
 SIMULATED = ("tests/simulation/", "tests/programs/")
-WARNINGS_AS_ERRORS = pytest.mark.filterwarnings("error")
+# Hypothesis looks for references in objects that conftest.py hides from the garbage collector.
+WARNINGS_AS_ERRORS = pytest.mark.filterwarnings("error", "ignore:It looks like `register_random`")
 
 
 def is_quick(item: pytest.Function) -> bool:
