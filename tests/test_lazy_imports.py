@@ -144,6 +144,10 @@ def test_unknown_setting_has_a_hint(call: str, meant: str) -> None:
     assert run(source).endswith(f"did you mean {meant}?")
 
 
+def test_error_names_need_no_client() -> None:
+    assert run("from kiel.constants import ERROR_CODES; print(ERROR_CODES[1])") == "offset_out_of_range"
+
+
 def test_command_consumes(kiel_cluster: EmbeddedCluster) -> None:
     kiel_cluster.produce("orders", 1)
     brokers = ",".join(kiel_cluster.brokers)

@@ -1,7 +1,6 @@
 """The error codes of Kafka 4.4 and the reaction that each calls for: the one table that retry loops read."""
 import collections
 
-from kiel import constants
 from kiel.exc import AuthorizationError, BrokerError, InvalidTopicError, UnknownTopicError
 
 # What to do about an error
@@ -183,8 +182,8 @@ _ORIGINAL_NAMES = {
     -1: "unknown", 0: "no_error", 2: "invalid_message", 4: "invalid_message_size", 6: "not_partition_leader",
     10: "message_size_too_large", 14: "offsets_load_in_progress", 17: "invalid_topic",
 }  # fmt: skip
-constants.ERROR_CODES.update((row.code, _ORIGINAL_NAMES.get(row.code, row.name.lower())) for row in ROWS)
-globals().update((name, code) for code, name in constants.ERROR_CODES.items())
+ERROR_CODES = {row.code: _ORIGINAL_NAMES.get(row.code, row.name.lower()) for row in ROWS}
+globals().update((name, code) for code, name in ERROR_CODES.items())
 retriable = frozenset(row.code for row in ROWS if row.retriable)
 
 
