@@ -188,10 +188,7 @@ def _first(racing, seconds):
 
 
 def until_set(event, seconds):
-    """Return a Future that waits at most `seconds` for an asyncio.Event with no other waiter, then clears it.
-
-    Before Python 3.12, asyncio.wait_for can lose a cancellation that coincides with the event.
-    """
+    """Return a Future that waits at most `seconds` for an asyncio.Event with no other waiter, then clears it."""
     loop = ioloop.IOLoop.current()
     timer, waiting = loop.call_later(seconds, event.set), gen.convert_yielded(event.wait())
 

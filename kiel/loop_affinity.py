@@ -59,9 +59,9 @@ def ensure_current() -> None:
 
 def call_soon(loop: Any, callback: Callable[[], None]) -> None:
     """Like ``loop.add_callback(callback)``, but it saves an awaited produce() 1% of its instructions."""
-    asyncio_loop: Any = loop.asyncio_loop
-    if running() is asyncio_loop:
-        asyncio_loop.call_soon(callback)
+    here = running()
+    if here is not None and here is loop.asyncio_loop:
+        here.call_soon(callback)
     else:
         loop.add_callback(callback)
 

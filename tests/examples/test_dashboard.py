@@ -74,9 +74,9 @@ class Dashboard(Server):
 
 
 @pytest.fixture
-def start(tmp_path, monkeypatch):
+def start():
     """Return a function that starts a dashboard. All dashboards are stopped after the test."""
-    monkeypatch.setenv("PYTHONPATH", flights.environment(str(tmp_path)).get("PYTHONPATH", ""))
+    flights.environment()
     started = []
 
     def start(*arguments, **options):

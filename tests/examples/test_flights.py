@@ -32,8 +32,8 @@ VX        Virgin America                   5,162""".splitlines()
 
 
 @pytest.fixture(scope="module")
-def environment(tmpdir_factory):
-    return flights.environment(str(tmpdir_factory.mktemp("flights")))
+def environment():
+    return flights.environment()
 
 
 SAID = re.compile(

@@ -1,4 +1,4 @@
-"""The examples run on an event loop without signal handlers, as on Windows. make test-platforms runs this in Wine."""
+"""The examples run on an event loop without signal handlers, as on Windows."""
 
 import contextlib
 import pathlib
@@ -57,8 +57,8 @@ def interrupt_after(text, *arguments):
 
 
 @pytest.fixture
-def flight_data(tmp_path, monkeypatch):
-    monkeypatch.setenv("PYTHONPATH", flights.environment(str(tmp_path)).get("PYTHONPATH", ""))
+def flight_data():
+    flights.environment()
 
 
 def test_demo_verifies_both_stages(flight_data):
