@@ -1,8 +1,8 @@
-"""Signal handlers that run on an event loop: an asyncio loop, or on Python 2.7 an IOLoop."""
+"""Signal handlers that run on an event loop."""
 
+import asyncio
 import signal
 from collections.abc import Callable
-from typing import Any
 
 # {number: name}. Windows delivers no SIGTERM from another process; its service managers send Ctrl-C or Ctrl-Break.
 STOP_SIGNALS = {getattr(signal, name): name for name in ("SIGINT", "SIGTERM", "SIGBREAK") if hasattr(signal, name)}
@@ -15,7 +15,9 @@ def install_restarting(number: int, handler: Callable[..., None]) -> None:
         signal.siginterrupt(number, False)
 
 
-def add_handler(loop: Any, number: signal.Signals, callback: Callable[[signal.Signals], None]) -> None:
+def add_handler(
+    loop: asyncio.AbstractEventLoop, number: signal.Signals, callback: Callable[[signal.Signals], None]
+) -> None:
     """Call ``callback(number)`` on the event loop when the signal arrives."""
     try:
         loop.add_signal_handler(number, callback, number)
@@ -23,7 +25,7 @@ def add_handler(loop: Any, number: signal.Signals, callback: Callable[[signal.Si
         signal.signal(number, lambda *_: loop.call_soon_threadsafe(callback, number))
 
 
-def remove_handler(loop: Any, number: signal.Signals) -> None:
+def remove_handler(loop: asyncio.AbstractEventLoop, number: signal.Signals) -> None:
     """Restore Python's default reaction to the signal."""
     default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
     try:

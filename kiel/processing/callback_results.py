@@ -1,6 +1,7 @@
 """Interprets the outcome of an application callback: work that it returns, and a BaseException that it raises."""
 
 import asyncio
+import concurrent.futures
 import contextlib
 import inspect
 from collections.abc import Awaitable, Callable, Iterable, Iterator
@@ -23,6 +24,39 @@ class StopRequestError(KielError):
     """
 
 
+class ChildInterruptedError(KielError):
+    """Ctrl-C has interrupted a callback's job in a process pool. The record is not at fault."""
+
+
+def child_interruption(raised: BaseException) -> ChildInterruptedError | None:
+    """Return the error for a KeyboardInterrupt that a ProcessPoolExecutor's worker raised, or None for any other.
+
+    The original would stop this process's event loop. The executor attaches the worker's traceback as its cause.
+    """
+    if not isinstance(raised, KeyboardInterrupt) or type(raised.__cause__).__module__ != "concurrent.futures.process":
+        return None
+    error = ChildInterruptedError("Ctrl-C interrupted a job in a process pool")
+    error.__cause__ = raised
+    return error
+
+
+@contextlib.contextmanager
+def convert_child_interrupts() -> Iterator[None]:
+    """Raise ChildInterruptedError instead of a worker's KeyboardInterrupt. It must not reach the top of a task."""
+    try:
+        yield
+    except KeyboardInterrupt as raised:
+        error = child_interruption(raised)
+        if error is None:
+            raise
+        raise error from raised
+
+
+def error_of(ended: asyncio.Future[Any]) -> BaseException | None:
+    """Return the error that ``result()`` would raise, or None."""
+    return asyncio.CancelledError() if ended.cancelled() else ended.exception()
+
+
 def is_stop_request(error: BaseException) -> bool:
     """Whether the error is meant to pass every ``except Exception``, as when Streamlit stops a script.
 
@@ -43,9 +77,10 @@ def stop_request_error(name: str, raised: BaseException) -> StopRequestError:
 
 @contextlib.contextmanager
 def convert_base_exceptions(name: str) -> Iterator[None]:
-    """Raise an Exception instead of a stop request or a panic from the callback `name`."""
+    """Raise an Exception instead of a stop request, a panic or a worker's interrupt from the callback `name`."""
     try:
-        yield
+        with convert_child_interrupts():
+            yield
     except Exception, asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit:
         raise
     except BaseException as raised:  # the callback may raise anything
@@ -70,8 +105,10 @@ async def resolve(
     while True:
         if isinstance(result, (list, tuple)):
             result = await _resolve_all(name, result, wait)
+        elif isinstance(result, concurrent.futures.Future):
+            result = await wait(asyncio.wrap_future(result))
         elif gen.is_future(result) and not isinstance(result, asyncio.Task):
-            result = await wait(awaitable_results.as_future(result))
+            result = await wait(result)
         else:
             result = await result
         if not is_work(result):
@@ -89,6 +126,11 @@ def is_work(result: Any) -> bool:
 
 async def _resolve_all(name: str, results: Iterable[Any], wait: Callable[[asyncio.Future[Any]], Awaitable[Any]]) -> Any:
     """Raise the first error only after all have finished, so that a retry does not overlap the rest."""
-    tasks = [asyncio.ensure_future(resolve(name, each, wait)) for each in results]
+
+    async def resolve_one(result: Any) -> Any:
+        with convert_child_interrupts():
+            return await resolve(name, result, wait)
+
+    tasks = [asyncio.create_task(resolve_one(each)) for each in results]
     await asyncio.gather(*tasks, return_exceptions=True)
     return [task.result() for task in tasks]

@@ -1,10 +1,10 @@
 """Decides what a handler's exception means for its record, however a library or the handler has wrapped it."""
 
-import builtins
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from kiel.exc import ConfigurationError, DeserializationError, KielError, Reject, Retry
+from kiel.processing.callback_results import ChildInterruptedError
 
 # The kinds of Verdict, in ascending precedence among the errors that one exception wraps
 ORDINARY = 0  # it uses an attempt
@@ -27,7 +27,7 @@ class ErrorClassifier:
 
     def __init__(self, dont_retry: object, outage_errors: object) -> None:
         self._permanent = (Reject, DeserializationError, *_error_classes("dont_retry", dont_retry))
-        self._outages = _error_classes("outage_errors", outage_errors)
+        self._outages = _error_classes("outage_errors", outage_errors) + (ChildInterruptedError,)
         both = [each.__name__ for each in self._outages if each in self._permanent]
         if both:
             text = "%s is non-retriable (by default, or through dont_retry), so it cannot also be in outage_errors"
@@ -65,8 +65,8 @@ class ErrorClassifier:
 
 
 def grouped_errors(error: BaseException) -> Sequence[BaseException]:
-    """Return the errors of an exception group (Python 3.11), and none for any other error."""
-    return getattr(error, "exceptions", ()) if isinstance(error, getattr(builtins, "BaseExceptionGroup", ())) else ()
+    """Return the errors of an exception group, and none for any other error."""
+    return error.exceptions if isinstance(error, BaseExceptionGroup) else ()
 
 
 def _inner_errors(error: BaseException) -> Iterator[tuple[BaseException, bool]]:

@@ -15,7 +15,7 @@ from kiel import awaitable_results, clock, escaping
 from kiel.exc import text_of
 from kiel.log_once import LogOnce
 from kiel.metrics.latency_histograms import HANDLER, LatencyHistograms
-from kiel.processing.callback_results import is_stop_request, stop_request_error
+from kiel.processing.callback_results import error_of, is_stop_request, stop_request_error
 from kiel.processing.circuit_breaker import CircuitBreaker
 from kiel.processing.error_classifier import grouped_errors
 from kiel.processing.partition_state import WAITING, Task
@@ -133,7 +133,10 @@ class EventReporter:
         if self.is_backlogged:
             self._resume()
         self._pending.discard(future)
-        error = None if future.cancelled() else future.exception()
+        if future.cancelled() and isinstance(future, asyncio.Task) and future.cancelling():
+            # `close` or the end of the program has cancelled it.
+            return
+        error = error_of(future)
         if error is not None:
             self._failed(error)
 

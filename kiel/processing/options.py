@@ -6,7 +6,7 @@ import random
 import sys
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from tornado import gen
 
@@ -21,8 +21,6 @@ ORDERINGS = ("key", "partition", "unordered")
 DEAD_LETTER = "dead-letter"
 ON_FAILURE = (DEAD_LETTER, "skip", "raise")
 
-T = TypeVar("T")
-
 
 class Options:
     """The validated arguments of process(). Raises ConfigurationError if one is invalid.
@@ -32,10 +30,10 @@ class Options:
     """
 
     def __init__(self, group_name: str, arguments: Mapping[str, Any]) -> None:
-        def required(name: str, check: Callable[..., T], *limits: Any) -> T:
+        def required[T](name: str, check: Callable[..., T], *limits: Any) -> T:
             return check(name, arguments[name], *limits)
 
-        def optional(name: str, check: Callable[..., T], *limits: Any) -> T | None:
+        def optional[T](name: str, check: Callable[..., T], *limits: Any) -> T | None:
             return None if arguments[name] is None else required(name, check, *limits)
 
         self._backoff_ms = required("backoff_ms", settings.number, 1)

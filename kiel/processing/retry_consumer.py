@@ -208,7 +208,7 @@ class RetryConsumer:
         self._tracker.begin(tp, offset, text, end, source, delay)
         self._reader.assign(tp, offset)
         if tp[0] not in self._reading:
-            reading = asyncio.ensure_future(self._read(tp[0]))
+            reading = asyncio.create_task(self._read(tp[0]), eager_start=False)
             self._reading[tp[0]] = reading
             reading.add_done_callback(self._ended)
 

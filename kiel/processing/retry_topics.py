@@ -8,9 +8,7 @@ A record that only follows an older one of its key has no delay of its own.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
-from typing import (
-    NamedTuple,
-)
+from typing import NamedTuple
 
 from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.failure_topic_admin import TopicSpec

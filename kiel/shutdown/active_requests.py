@@ -19,7 +19,7 @@ class ActiveRequests:
     """A server's in-flight requests; ``len()`` counts them.
 
     Tornado has no API for this. An idle connection is waiting for the end of the next request's headers, which is the
-    only read that uses a regular expression (Tornado 5.1 to 6.6). These private attributes only shorten the wait:
+    only read that uses a regular expression. These private attributes only shorten the wait:
     without them, every connection counts as busy until the deadline.
     """
 

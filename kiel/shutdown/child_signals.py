@@ -1,13 +1,14 @@
-"""Decides how a child that is forked under ``run_until_stopped`` reacts to the stop signals.
+"""Decides how a child process that starts under ``run_until_stopped`` reacts to the stop signals.
 
-Two cases have no fork hook. With the "spawn" start method, a signal right after ``start()`` can reach the parent's
-event loop, unless Python uses ``vfork()``, as it does on Linux since 3.10. On Python 2.7, a child can miss a signal
-that arrives before it first runs, and a child of a plain ``os.fork()`` reacts only when it next runs Python code.
+The "spawn" start method has no fork hook. Unless Python uses ``vfork()``, as it does on Linux, a signal right after
+``start()`` can reach the parent's event loop.
 """
 
+import multiprocessing
 import os
 import signal
 import threading
+from collections.abc import Callable
 from typing import Any
 
 from kiel.signals import STOP_SIGNALS, install_restarting
@@ -15,27 +16,32 @@ from kiel.signals import STOP_SIGNALS, install_restarting
 _active: list[ChildSignals] = []
 _forking = threading.local()  # ``blocked`` has the signals that kiel has blocked for this thread's fork
 
+_SETTING = "kiel_ignores_sigint"
+
 
 class ChildSignals:
-    """Applies to the forks between `start` and `stop`. Create it before kiel installs its handlers.
+    """Applies to the children that start between `start` and `stop`. Create it before kiel installs its handlers.
 
-    By default, a child keeps kiel's handlers, which do nothing there. Ctrl-C and systemd signal every process, and the
-    parent may wait for the child's work. With `resets`, the child gets the handlers that kiel replaced.
+    Ctrl-C and systemd signal every process, and the parent may wait for the child's work. By default, a forked child
+    therefore keeps kiel's handlers, which do nothing there. A "forkserver" or "spawn" child ignores only SIGINT, so
+    that ``terminate()`` still ends it. With `resets`, a child gets the handlers that it would have without kiel.
     """
 
     def __init__(self, resets: bool) -> None:
         self._resets = resets
-        self._process_id = os.getpid()
         self._replaced = _handlers()
         self._installed: dict[int, Any] = {}
 
     def start(self) -> None:
         self.note_installed()
         _active.append(self)
+        if not self._resets:
+            _inherited_settings()[_SETTING] = _IgnoreSigint()
 
     def stop(self) -> None:
         if self in _active:
             _active.remove(self)
+        _inherited_settings().pop(_SETTING, None)
 
     def note_installed(self) -> None:
         """Remember the current handlers as kiel's. A child keeps one that the application installs later."""
@@ -46,18 +52,29 @@ class ChildSignals:
             if self._resets and handler == self._installed[number]:
                 signal.signal(number, self._replaced[number])
 
-    def _reset_on_arrival(self, number: int) -> None:
-        """Make a child that has run no fork hook restore the signal's handler when that signal arrives."""
-        in_parent = _handlers()[number]
 
-        def handle(*arguments: object) -> None:
-            if os.getpid() == self._process_id:
-                in_parent(*arguments)
-            else:
-                signal.signal(number, self._replaced[number])
-                os.kill(os.getpid(), number)
+class _IgnoreSigint:
+    """Takes effect when a new child unpickles its Process object.
 
-        install_restarting(number, handle)
+    The parent cannot always catch a worker's KeyboardInterrupt: Tornado raises it out of the event loop if a
+    ``gen.coroutine`` is waiting for the job. An idle worker would exit, which fails the pool's other jobs.
+    """
+
+    def __reduce__(self) -> tuple[Callable[[], None], tuple[()]]:
+        return _ignore_sigint, ()
+
+
+def _ignore_sigint() -> None:
+    # The child has imported the main module, which may have installed a handler.
+    if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+        # Unlike SIG_IGN, a function is not inherited by the programs that the child runs.
+        install_restarting(signal.SIGINT, lambda *_: None)
+
+
+def _inherited_settings() -> dict[str, Any]:
+    """Return the dict that multiprocessing copies into each new Process. It has no public hook for all children."""
+    settings: dict[str, Any] = vars(multiprocessing.current_process()).get("_config", {})
+    return settings
 
 
 def _handlers() -> dict[int, Any]:
@@ -80,9 +97,6 @@ def _unblock() -> None:
 
 
 def _after_fork_in_child() -> None:
-    if _active:
-        # Before Python 3.12, a child passes its signals to the parent's event loop, which would then shut down.
-        signal.set_wakeup_fd(-1)
     while _active:
         _active.pop().apply_in_child()
     _unblock()

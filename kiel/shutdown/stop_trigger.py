@@ -1,5 +1,6 @@
 """Detects the events that start a graceful shutdown."""
 
+import asyncio
 import os
 import signal
 from typing import Any
@@ -24,13 +25,12 @@ class StopTrigger:
     """
 
     def __init__(self, tasks: list[Future[Any]], reset_child_signals: bool = False) -> None:
-        loop = ioloop.IOLoop.current()
-        self._signal_loop: Any = getattr(loop, "asyncio_loop", loop)
+        self._signal_loop = asyncio.get_running_loop()
         self._tasks = tasks
         self._child_signals = ChildSignals(reset_child_signals)
         self._sigterm_repeats = SigtermRepeats()
         self._parent_id = original_parent_id()
-        self._parent_poll = clock.Alarm(loop, self._check_parent)
+        self._parent_poll = clock.Alarm(ioloop.IOLoop.current(), self._check_parent)
         self._reason: Future[str] = Future()
 
     def __enter__(self) -> Future[str]:
@@ -55,7 +55,7 @@ class StopTrigger:
         for number in signals.STOP_SIGNALS:
             signals.remove_handler(self._signal_loop, number)
         if handler is not None:
-            # The event loop has also reset this handler, which outlasts every other kind of shutdown on Python 3.
+            # The event loop has also reset this handler, which outlasts every other kind of shutdown.
             signal.signal(signal.SIGTERM, handler)
         signal.signal(signal.SIGINT, signal.default_int_handler)
         self._child_signals.stop()

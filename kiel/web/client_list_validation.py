@@ -1,7 +1,7 @@
 """Validates the arguments that the health checks and metrics exporters share."""
 
 from collections.abc import Iterable, Iterator
-from typing import Any, Protocol, Union
+from typing import Any, Protocol
 
 from kiel import settings
 from kiel.clients.blocking import BlockingProducer
@@ -10,7 +10,7 @@ from kiel.clients.table import Table
 from kiel.exc import ConfigurationError
 from kiel.web.stream.topic_stream import TopicStream
 
-ClientOrStream = Union[Client, Table[Any, Any], TopicStream]
+type ClientOrStream = Client | Table[Any, Any] | TopicStream
 
 
 class ClientLike(Protocol):

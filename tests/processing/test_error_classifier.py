@@ -1,7 +1,6 @@
 """One function classifies a handler's exception, however it is wrapped."""
 
 import asyncio
-import builtins
 import contextlib
 
 import pytest
@@ -62,9 +61,7 @@ def as_argument(inner):
 
 
 def in_group(inner):
-    if not hasattr(builtins, "ExceptionGroup"):
-        pytest.skip("requires Python 3.11")
-    raise builtins.ExceptionGroup("tasks", [ValueError("sibling"), inner])
+    raise ExceptionGroup("tasks", [ValueError("sibling"), inner])
 
 
 def twice(inner):

@@ -12,7 +12,6 @@ import re
 import socket
 import socketserver
 import struct
-import sys
 import threading
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
@@ -27,11 +26,7 @@ from kiel.processing.error_classifier import ORDINARY, OUTAGE, PERMANENT, ErrorC
 from tests.support.processing_helpers import SHORT_BACKOFF, dead_letters, member, produce_orders, total_committed
 from tests.support.waiting import until
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.real_time,
-    pytest.mark.skipif(sys.version_info < (3, 10), reason="the libraries require Python 3.10"),
-]
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 TABLE = Path(__file__).parents[2] / "docs" / "outage_errors.inc"
 HOST = "127.0.0.1"

@@ -117,7 +117,6 @@ def test_partitions_resume_only_while_consumer_is_open(closing):
 
 @pytest.mark.parametrize("has_factory", [False, True])
 def test_handlers_start_in_order_in_tasks_of_their_own(orders, has_factory):
-    """Python 3.12 starts them eagerly, unless that would bypass the application's task factory."""
     created = set()
     calls = []
 

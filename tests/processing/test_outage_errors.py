@@ -1,7 +1,6 @@
 """The errors in ``outage_errors`` use no attempts, however few records fail and whatever else succeeds."""
 
 import asyncio
-import builtins
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -145,14 +144,13 @@ def test_opening_breaker_refunds_no_attempt_for_an_outage_error():
     assert tracker.breaker.is_open and {task.attempts for task in tasks} == {0}
 
 
-@pytest.mark.skipif(not hasattr(builtins, "ExceptionGroup"), reason="requires Python 3.11")
 def test_outage_inside_an_exception_group_uses_no_attempt_and_logs_once(orders, logbook):
     calls = []
 
     def store(records):
         calls.append(records)
         if len(calls) < 10:
-            raise builtins.ExceptionGroup("tasks", [ValueError("sibling"), ConnectionError("down")])
+            raise ExceptionGroup("tasks", [ValueError("sibling"), ConnectionError("down")])
 
     async def scenario():
         await produce_orders(orders, 8, 8)

@@ -10,10 +10,9 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 RESETS = sys.argv[1] == "reset"
 early_signals = []
 
-if hasattr(os, "register_at_fork"):
-    multiprocessing.set_start_method("fork")
-    # This hook must run before those of asyncio and kiel.
-    os.register_at_fork(after_in_child=lambda: [os.kill(os.getpid(), each) for each in early_signals])
+multiprocessing.set_start_method("fork")
+# This hook must run before those of asyncio and kiel.
+os.register_at_fork(after_in_child=lambda: [os.kill(os.getpid(), each) for each in early_signals])
 
 from tornado import gen, ioloop  # noqa: E402
 

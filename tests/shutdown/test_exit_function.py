@@ -4,18 +4,9 @@ import sys
 
 from tests.support import process
 
-# Before Python 3.14, an annotation in Tornado happens to import the module that cannot be imported at exit.
-PREAMBLE = """
-import atexit, concurrent.futures, sys
-import tornado.iostream, tornado.tcpclient
-
-if sys.modules.pop("concurrent.futures.thread", None):
-    vars(concurrent.futures).pop("ThreadPoolExecutor", None)
-"""
-
 
 def output_of(program):
-    return process.run([sys.executable, "-c", PREAMBLE + program]).split()
+    return process.run([sys.executable, "-c", "import atexit; " + program]).split()
 
 
 def test_exit_function_can_be_the_first_to_use_shut_down():

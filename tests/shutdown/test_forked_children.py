@@ -4,7 +4,6 @@ import os
 import sys
 
 import pytest
-import six
 
 from tests.support import process
 from tests.support.group_trial import ROOT
@@ -23,8 +22,7 @@ def job():
 def work():
     yield gen.sleep(0.01)
     installed = signal.getsignal(signal.SIGINT)
-    context = multiprocessing.get_context("fork") if hasattr(multiprocessing, "get_context") else multiprocessing
-    pool = context.Pool(1)
+    pool = multiprocessing.get_context("fork").Pool(1)
     os.write(1, pool.apply_async(job).get(60))
     pool.close()
     pool.join()
@@ -68,8 +66,7 @@ def work():
     with ProcessPoolExecutor(1) as executor:
         os.write(1, executor.submit(job).result())
 
-if hasattr(multiprocessing, "set_start_method"):
-    multiprocessing.set_start_method("fork")
+multiprocessing.set_start_method("fork")
 assert os.getpgrp() == os.getpid()
 ioloop.IOLoop.current().run_sync(lambda: kiel.run_until_stopped(work()))
 """
@@ -97,12 +94,10 @@ def test_reset_gives_children_the_handlers_of_the_application():
     run_scenarios("reset", "earlier_handler", "later_handler", "fork_during_shutdown")
 
 
-@pytest.mark.skipif(six.PY2, reason="Python 2.7 can drop a signal during a fork, and detects no broken executor")
 def test_reset_lets_pools_end():
     run_scenarios("reset", "terminate_at_once", "leave_pool", "break_executor")
 
 
-@pytest.mark.skipif(six.PY2, reason="Python 2.7 has no fork hooks or signal masks")
 @pytest.mark.parametrize("mode", ["reset", "default"])
 def test_signal_during_a_fork_does_not_stop_the_parent(mode):
     run_scenarios(mode, "signal_during_fork", "keep_signal_mask")

@@ -6,13 +6,12 @@ import signal
 import sys
 
 import pytest
-import six
 
 from tests.support import hosted_service, process
 from tests.support.waiting import block_until
 
 ROWS = [("handler", "consume", "SIGTERM"), ("handler", "loop", "SIGINT"), ("hook", "loop", "SIGTERM")]
-ROWS += [("thread", "consume", "SIGTERM")] + [("hook", "process", "SIGTERM")] * six.PY3
+ROWS += [("thread", "consume", "SIGTERM"), ("hook", "process", "SIGTERM")]
 
 
 @pytest.mark.skipif(os.name == "nt", reason="needs SIGTERM")

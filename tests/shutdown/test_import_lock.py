@@ -1,4 +1,4 @@
-"""An application whose IOLoop runs during an import. On Python 2.7, no other thread can import anything then."""
+"""An application whose IOLoop runs during an import."""
 
 import os
 import subprocess
@@ -11,7 +11,7 @@ from tests.support.waiting import block_until
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 SERVICE = """
-import os, signal, sys, six, kiel
+import os, signal, sys, kiel
 from tornado import gen, ioloop
 from kiel.shutdown import sigterm_repeats
 
@@ -26,7 +26,7 @@ def main(broker, zookeeper):
     yield consumer.connect()
     yield kiel.run_until_stopped(consumer, kiel.consume_until_closed(consumer, "orders", handle))
 
-addresses = [six.text_type(each).replace("127.0.0.1", "localhost") for each in sys.argv[1:]]
+addresses = [each.replace("127.0.0.1", "localhost") for each in sys.argv[1:]]
 ioloop.IOLoop.current().run_sync(lambda: main(*addresses))
 """
 

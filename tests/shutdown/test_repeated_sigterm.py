@@ -52,7 +52,7 @@ def sigterm_to_chained_handler():
 def terminate_blocked_child():
     reader, writer = os.pipe()
     os.dup2(writer, 1)
-    context = multiprocessing.get_context("fork") if hasattr(multiprocessing, "get_context") else multiprocessing
+    context = multiprocessing.get_context("fork")
     child = context.Process(target=block_in_c)
     child.start()
     os.read(reader, 8)
@@ -123,7 +123,6 @@ def test_sigterm_ends_a_new_child_that_is_blocked_in_c_code(start):
     assert start("terminate_blocked_child()").wait() == 0
 
 
-@pytest.mark.skipif(sys.version_info < (3,), reason="on Python 2.7, every shutdown restores the default")
 def test_handler_installed_during_the_shutdown_is_kept(start):
     assert start("final_handler[0] = signal.SIG_IGN; signal.signal(signal.SIGTERM, signal.SIG_IGN)").wait() == 0
 
@@ -170,6 +169,5 @@ assert asyncio.run(until_stopped(work())) == 128 + signal.SIGTERM
 """
 
 
-@pytest.mark.skipif(sys.version_info < (3,), reason="these commands need Python 3")
 def test_repeat_does_not_interrupt_the_shutdown_of_a_command():
     assert subprocess.check_output([sys.executable, "-c", COMMAND], cwd=ROOT) == b"closed\n"

@@ -1,4 +1,4 @@
-"""run_until_stopped() in a gen.coroutine application, on every Python."""
+"""run_until_stopped() in a gen.coroutine application."""
 
 import os
 import signal
@@ -10,7 +10,6 @@ from tornado import gen
 
 import kiel
 from tests.support.loop import on_loop
-from tests.support.waiting import until
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
@@ -66,40 +65,3 @@ def test_failed_coroutine_closes_clients_and_is_raised(kiel_cluster):
     assert producer.closing
     assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
     assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
-
-
-BLOCKED_IN_READ = """
-import os, kiel
-from tornado import gen, ioloop
-
-@gen.coroutine
-def query():
-    yield gen.sleep(0.01)
-    os.write(1, b"reading\\n")
-    os.write(1, os.read(0, 3))
-
-ioloop.IOLoop.current().run_sync(lambda: kiel.run_until_stopped(query()))
-"""
-
-
-@pytest.mark.skipif(sys.version_info >= (3,), reason="Python 3 retries interrupted system calls")
-@pytest.mark.skipif(not os.path.exists("/proc/self/status"), reason="needs Linux's process status")
-@pytest.mark.real_time
-@on_loop(90)
-def test_signal_does_not_fail_blocking_call_of_handler():
-    command = [sys.executable, "-c", BLOCKED_IN_READ]
-    application = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-
-    def is_blocked():
-        with open("/proc/%d/status" % application.pid) as source:
-            status = source.read()
-        return "(sleeping)" in status and "ShdPnd:\t" + "0" * 16 in status
-
-    try:
-        assert application.stdout.readline() == b"reading\n"
-        yield until(is_blocked)
-        application.terminate()
-        yield until(lambda: application.poll() is not None or is_blocked())
-    finally:
-        output, _ = application.communicate(b"row")
-    assert (output, application.returncode) == (b"row", 0)

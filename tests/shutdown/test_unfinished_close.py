@@ -5,7 +5,6 @@ import subprocess
 import sys
 
 import pytest
-import six
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 ADVICE = "the event loop stopped before the client had closed"
@@ -94,7 +93,7 @@ def test_producer_sends_its_records_at_exit(warnings_of, kiel_cluster, ending):
     assert kiel_cluster.values("bills") == ["book"]
 
 
-@pytest.mark.parametrize("kind", ["grouped", "managed", "subclass"] + ["share"] * six.PY3)
+@pytest.mark.parametrize("kind", ["grouped", "managed", "subclass", "share"])
 def test_consumer_reports_redelivery(warnings_of, kind):
     (warning,) = warnings_of(kind, "close, stop")
     assert "records may be redelivered" in warning and ADVICE in warning

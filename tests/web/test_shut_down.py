@@ -1,4 +1,4 @@
-"""The parts of kiel.shut_down() that need Python 3; tests/shutdown/test_shut_down.py has the others."""
+"""kiel.shut_down() with native coroutines; tests/shutdown/test_shut_down.py has its ``gen.coroutine`` callers."""
 
 import asyncio
 import contextvars

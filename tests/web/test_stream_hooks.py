@@ -305,6 +305,12 @@ def test_override_of_close_without_super_does_not_keep_browser(streaming, transp
     streaming(scenario)
 
 
+async def await_cancelled_lookup(handler):
+    lookup = asyncio.Future()
+    lookup.cancel()
+    await lookup
+
+
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize(
     "methods, text",
@@ -312,6 +318,8 @@ def test_override_of_close_without_super_does_not_keep_browser(streaming, transp
         ({"get": lambda self: TopicStreamHandler.get(self) and None}, "must return or await the result of super().get"),
         ({"send": lambda self, message: None}, "writing to a browser failed"),
         ({"open": lambda self, room: None}, "missing 1 required positional argument"),
+        ({"open": await_cancelled_lookup}, "CancelledError"),
+        ({"may_subscribe": await_cancelled_lookup}, "CancelledError"),
         ({"open": lambda self: (yield)}, "open returned a generator"),
         ({"accepts": gen.coroutine(lambda self, record: True)}, "accepts returned an awaitable"),
     ],

@@ -1,4 +1,4 @@
-"""``consume_until_closed``: one topic's consume loop, on every supported Python."""
+"""``consume_until_closed``: one topic's consume loop."""
 
 from kiel.clients.consume_loop.consume_loop import consume_until_closed
 

@@ -18,8 +18,7 @@ WITHOUT_BATCH = (
 )
 OUTSIDE_HANDLER = (
     "acknowledge(topic) was called outside the handler of topic %s, so it has no effect until the handler returns; "
-    "remove the call, or move it into the handler. Before Tornado 6.1, a handler that has yielded executor.submit() "
-    "counts as outside; yield IOLoop.run_in_executor() instead"
+    "remove the call, or move it into the handler"
 )
 
 

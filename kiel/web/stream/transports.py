@@ -108,12 +108,11 @@ class WebSocketTransport(Transport):
 
     def __init__(self, handler: Any, socket: Any, is_overridden: bool) -> None:
         self._is_overridden = is_overridden
-        # Tornado 5 has no such method, and sends messages until the socket closes.
-        self._is_closing = getattr(handler.ws_connection, "is_closing", bool)
+        self._is_closing = handler.ws_connection.is_closing
         super().__init__(handler, socket)
 
     def _framing(self, headers: Any) -> Callable[[bytes], bytes] | None:
-        is_standard = type(self._handler.ws_connection) is getattr(websocket, "WebSocketProtocol13", None)
+        is_standard = type(self._handler.ws_connection) is websocket.WebSocketProtocol13
         if self._is_overridden or not is_standard or "Sec-WebSocket-Extensions" in headers:
             return None
         return messages.websocket_frame
@@ -145,8 +144,7 @@ def complete_every_write(connection: Any) -> None:
 
 def _write_with_own_future(socket: iostream.IOStream, write: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     result = write(*args, **kwargs)
-    # Tornado 5 returns None if the caller has passed a callback.
-    if result is None or result.done() or socket.closed():
+    if result.done() or socket.closed():
         return result
     written: asyncio.Future[None] = asyncio.Future()
     concurrent.future_add_done_callback(socket.write(b""), lambda _: futures.resolve(written, None))

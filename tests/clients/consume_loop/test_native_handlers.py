@@ -14,8 +14,6 @@ from tests.support.clients import GROUP, member_of
 from tests.support.loop_handlers import committed_offset
 from tests.support.waiting import until
 
-needs_eager_tasks = pytest.mark.skipif(sys.version_info < (3, 12), reason="eager tasks need Python 3.12")
-
 
 def own_factory(loop, coroutine, **options):
     task = asyncio.Task(coroutine, loop=loop, **options)
@@ -23,7 +21,7 @@ def own_factory(loop, coroutine, **options):
     return task
 
 
-@pytest.fixture(params=["default", "own", pytest.param("eager", marks=needs_eager_tasks)])
+@pytest.fixture(params=["default", "own", "eager"])
 def task_factory(request):
     if request.param == "eager":
         return asyncio.eager_task_factory
@@ -116,7 +114,6 @@ async def test_each_batch_has_its_own_task_and_context(cluster, task_factory):
     assert inherited == {"application"}
 
 
-@needs_eager_tasks
 @async_test
 async def test_handler_starts_in_the_iteration_that_receives_its_batch(cluster):
     events = []

@@ -34,7 +34,7 @@ def acknowledge_first_batch(consumer):
     loop = kiel.consume_until_closed(consumer, "t", handler, batch=True)
     yield until(lambda: handler.calls)
     consumer.acknowledge("t")
-    raise gen.Return((loop, work))
+    return (loop, work)
 
 
 @on_loop()

@@ -11,7 +11,6 @@ import threading
 import warnings
 
 import pytest
-import tornado
 from tornado import gen, ioloop
 from tornado.ioloop import IOLoop
 
@@ -308,7 +307,6 @@ def test_garbage_collected_open_client_emits_resource_warning(cluster):
     ]
 
 
-@pytest.mark.skipif(tornado.version_info < (6,), reason="Tornado 5 does not replace an event loop that was unset")
 def test_connect_succeeds_before_any_event_loop_exists(cluster):
     asyncio.set_event_loop(None)
     client = Producer(cluster.brokers, **TIMEOUTS)

@@ -24,7 +24,7 @@ class StalledConsumer(kiel.SingleConsumer):
         if self.should_stall and any(request.api == "offset" for request in requests.values()):
             self.is_stalled = True
             yield until(lambda: self.cluster.stopped)
-        raise gen.Return(results)
+        return results
 
 
 def errors_in(caplog):

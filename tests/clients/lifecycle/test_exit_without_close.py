@@ -28,9 +28,8 @@ members = [
     kiel.ManagedConsumer(broker, "classic", ["t"], group_protocol="classic"),
     kiel.ManagedConsumer(broker, "consumer", ["t"], group_protocol="consumer"),
     kiel.ManagedConsumer(broker, "static", ["t"], group_protocol="classic", group_instance_id="one"),
+    kiel.ShareConsumer(broker, "share", ["t"]),
 ]
-if sys.version_info >= (3,):
-    members.append(kiel.ShareConsumer(broker, "share", ["t"]))
 
 @gen.coroutine
 def join():
@@ -118,15 +117,15 @@ def shut_down():
 last_hooks.append(lambda: loop.run_sync(shut_down))
 """
 
-# As on Python 3.12.1
+# A process at its thread limit
 NO_THREADS_AT_EXIT = """
 def refuse(thread):
-    raise RuntimeError("can't create new thread at interpreter shutdown")
+    raise RuntimeError("can't start new thread")
 
 atexit.register(setattr, threading.Thread, "start", refuse)
 """
 
-# Since 3.12, Python warns about every fork of a process that has threads.
+# Python warns about every fork of a process that has threads.
 FORK = """
 import warnings
 warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning)
@@ -144,11 +143,9 @@ for each in members:
     for connection in each.cluster._connections.values():
         connection._stream.socket = silent[0]
 members[0].allocator.link._bridge._client._connection._submit = lambda *_: None
-# kazoo's thread is still running, and may print a traceback while Python 2.7 clears its modules.
-last_hooks.append(lambda: os._exit(0))
 """
 
-ALL_GROUPS = {"zookeeper", "classic", "consumer", "static"} | ({"share"})
+ALL_GROUPS = {"zookeeper", "classic", "consumer", "static", "share"}
 
 
 def groups_with_members_after(ending, zookeeper):

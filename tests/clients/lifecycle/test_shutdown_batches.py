@@ -4,7 +4,6 @@ import os
 import signal
 
 import pytest
-import six
 from tornado import gen
 
 import kiel
@@ -33,7 +32,7 @@ def committed(cluster):
     reader = yield join(cluster, autocommit=False)
     offsets = yield {topic: reader.committed(topic) for topic in TOPICS}
     yield reader.close()
-    raise gen.Return(offsets)
+    return offsets
 
 
 @gen.coroutine
@@ -219,7 +218,6 @@ def test_call_that_awaits_a_reply_does_not_time_out_early(cluster, logbook, othe
     logbook.expect(GAVE_UP)
 
 
-@pytest.mark.skipif(six.PY2, reason="share groups need Python 3")
 @on_loop()
 def test_unfinished_batch_of_a_share_group_is_reported(cluster, logbook):
     consumer = yield connected(kiel.ShareConsumer(cluster.brokers, GROUP, ["a"]))
@@ -229,7 +227,6 @@ def test_unfinished_batch_of_a_share_group_is_reported(cluster, logbook):
     logbook.expect("releasing a batch of 1 records")
 
 
-@pytest.mark.skipif(six.PY2, reason="share groups need Python 3")
 @on_loop()
 def test_rejected_batch_of_a_share_group_is_not_reported(cluster, logbook):
     consumer = yield connected(kiel.ShareConsumer(cluster.brokers, GROUP, ["a"]))
