@@ -4,6 +4,7 @@ import asyncio
 import signal
 
 import pytest
+from tornado import gen
 
 import kiel
 from tests.support.asyncio_loop import async_test
@@ -32,6 +33,7 @@ def reject(record):
         ("on_failure", kiel.ManagedConsumer.close),
         ("on_failure", kiel.shut_down),
         ("loop", kiel.shut_down),
+        ("loop with gen.coroutine", kiel.shut_down),
     ],
 )
 @async_test
@@ -44,14 +46,20 @@ async def test_stop_in_a_callbacks_task_waits_for_the_callback(cluster, factory,
         await stop(consumer)
         steps.append("stopped")
 
-    async def callback(*_):
+    def work(*_):
         tasks.append(asyncio.create_task(stop_consumer(), eager_start=True))
-        await asyncio.sleep(0.2)
+        yield gen.sleep(0.2)
         steps.append("finished")
+
+    async def callback(*_):
+        for step in work():
+            await step
 
     consumer = await member_of(cluster)
     if caller == "loop":
         await kiel.consume_until_closed(consumer, "t", callback)
+    elif caller == "loop with gen.coroutine":
+        await kiel.consume_until_closed(consumer, "t", gen.coroutine(work))
     elif caller == "process":
         await consumer.process(callback, on_failure="raise")
     else:
