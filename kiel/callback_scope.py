@@ -46,9 +46,6 @@ class CallbackScope:
         _current.set(self)
         return function(*arguments)
 
-    def close(self) -> None:
-        """A context variable needs no cleanup."""
-
 
 def is_plain_callback() -> bool:
     """Whether the caller runs neither in a task nor in a resumed ``gen.coroutine``, so that no handler awaits it.

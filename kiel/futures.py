@@ -42,11 +42,6 @@ def reject(future, error):
         future.set_exception(error)
 
 
-def exc_info(error):
-    """An error as the log, and Tornado on Python 2, take it."""
-    return (type(error), error, getattr(error, "__traceback__", None))
-
-
 def is_cancelled(ended):
     # type: (Future[Any]) -> bool
     """Whether a completed Future was cancelled, or is a ``gen.multi`` or ``gather`` of a Future that was.

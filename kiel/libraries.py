@@ -13,5 +13,5 @@ def required(package):
     except Exception as error:  # a library built for something else may fail in any way
         raise exc.MissingDependencyError(
             "the package %s is required (pip install %s) but failed to import: %s"
-            % (package, package, exc.text_of(error) or type(error).__name__)
+            % (package, package, str(error) or type(error).__name__)
         )

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterable
 from typing import Any
 
-from kiel import __version__, escaping, exc, libraries
+from kiel import __version__, escaping, libraries
 from kiel.exc import error_name
 from kiel.log_once import LogOnce
 
@@ -101,7 +101,7 @@ def context_in(headers: Headers) -> Any:
         try:
             context = otel.propagate.extract(carrier, context)
         except Exception as error:  # headers are untrusted, and the propagator may be application code
-            log.debug("invalid trace context in record headers: %s: %s", type(error).__name__, exc.text_of(error))
+            log.debug("invalid trace context in record headers: %s: %s", type(error).__name__, error)
     _extracted = headers, propagator, context
     return context
 
@@ -198,4 +198,4 @@ def fail(span: Any, error: BaseException, text: str) -> None:
 def log_failure(error: Exception) -> None:
     """Log the first OpenTelemetry failure that prevents a span."""
     text = "OpenTelemetry failed, so some records have no span (further errors are not logged): %s: %s"
-    _log_once.warning(text, type(error).__name__, exc.text_of(error))
+    _log_once.warning(text, type(error).__name__, error)

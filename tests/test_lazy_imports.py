@@ -93,6 +93,19 @@ def test_unclosed_producer_flushes_at_exit(kiel_cluster: EmbeddedCluster, source
     assert kiel_cluster.values("orders") == [1]
 
 
+def test_unclosed_consumer_is_finalized_without_an_import(kiel_cluster: EmbeddedCluster) -> None:
+    """Python cannot import anything while it finalizes modules."""
+    source = """
+        from tornado.ioloop import IOLoop
+
+        consumer = kiel.SingleConsumer(BROKERS)
+        IOLoop.current().run_sync(consumer.connect)
+        IOLoop.current().close(all_fds=True)
+        print("connected")
+    """
+    assert run(source, kiel_cluster) == "connected"
+
+
 def test_sigterm_commits_and_stops_a_worker(kiel_cluster: EmbeddedCluster) -> None:
     kiel_cluster.create_topic("orders", 1)
     kiel_cluster.produce("orders", 1)

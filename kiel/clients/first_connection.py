@@ -8,7 +8,7 @@ from tornado import gen
 from tornado.concurrent import Future
 
 from kiel import backoff, clock, escaping, futures
-from kiel.exc import ClosedError, DeadlineError, NoBrokersError, text_of
+from kiel.exc import ClosedError, DeadlineError, NoBrokersError
 from kiel.stored_errors import reset_traceback
 lazy from kiel.background_tasks import BackgroundTasks
 lazy from kiel.clients.client import Client
@@ -50,7 +50,7 @@ class FirstConnection:
 
     def health(self) -> Any:
         """Return the entries for the client's ``health()``."""
-        return {} if self.error is None else {"connection_error": text_of(self.error)}
+        return {} if self.error is None else {"connection_error": str(self.error)}
 
     # -- attempts
 

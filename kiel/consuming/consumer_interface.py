@@ -11,7 +11,7 @@ lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.batch_tracker import DeliveredBatch
 lazy from kiel.consuming.consume_call import CallArguments
 lazy from kiel.consuming.delivery import Delivery
-lazy from kiel.consuming.handover import BatchFuture
+lazy from kiel.consuming.handover import Handover
 lazy from kiel.consuming.partition import PartitionReader
 lazy from kiel.metrics.latency_histograms import LatencyHistograms
 
@@ -85,7 +85,7 @@ class LoopBatch(Protocol):
     @property
     def is_running(self) -> bool: ...
     def take(
-        self, given: CallArguments, start_call: Callable[[CallArguments, BatchFuture], object]
+        self, given: CallArguments, start_call: Callable[[CallArguments, Handover], object]
     ) -> Future[list[Any]]: ...
     def turn(self, delivery: Delivery) -> Iterator[PartitionReader]: ...
     def offsets_of_call(self) -> CallOffsets: ...

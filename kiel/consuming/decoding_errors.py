@@ -20,6 +20,6 @@ def decoding_error(topic: str, partition: int, offset: int, cause: BaseException
     cause = without_frames(cause)
     if isinstance(cause, UNREADABLE):
         return exc.CorruptRecordError(topic, partition, offset, cause)
-    error = exc.RecordError(topic, partition, offset, _UNEXPECTED % (type(cause).__name__, exc.text_of(cause)))
+    error = exc.RecordError(topic, partition, offset, _UNEXPECTED % (type(cause).__name__, cause))
     error.cause = cause
     return error

@@ -219,10 +219,6 @@ class Handover(Returnable):
     __iter__ = __await__
 
 
-class BatchFuture(Handover):
-    """The Future of a consume call. It can be cancelled on Python 2.7 too, where its waiter gets CancelledError."""
-
-
 class _Awaiting(object):
     """Wraps the Future's iterator to track whether a task is suspended on it."""
 

@@ -9,7 +9,7 @@ import collections
 from collections.abc import Callable, Collection
 from typing import Self
 
-from kiel.exc import BrokerConnectionError, BrokerError, RebalanceError, text_of
+from kiel.exc import BrokerConnectionError, BrokerError, RebalanceError
 from kiel.groups import verdict
 from kiel.groups.actions import Note, Revoke, Tell, Warn
 from kiel.log_once import WARN_AFTER_SECONDS
@@ -337,7 +337,7 @@ class BaseStateMachine:
         if is_overdue and is_unreachable and not (self.owned or self._is_delay_logged):
             self._is_delay_logged = True
             text = "group %s: could not rejoin yet; retrying: %s"
-            self._actions.append(Warn(text % (self.settings.group, text_of(error))))
+            self._actions.append(Warn(text % (self.settings.group, error)))
         return not is_retriable
 
     def _lose(self, why: str) -> None:

@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 from tornado import gen
 
 from kiel import awaitable_results, clock, escaping
-from kiel.exc import text_of
 from kiel.log_once import LogOnce
 from kiel.metrics.latency_histograms import HANDLER, LatencyHistograms
 from kiel.processing.callback_results import error_of, is_stop_request, stop_request_error
@@ -214,7 +213,7 @@ class BreakerLog:
 def message_of(error: BaseException) -> str:
     """Return the error's message, even if its ``__str__`` fails."""
     try:
-        return text_of(error)
+        return str(error)
     except Exception:  # __str__ may raise anything
         return "(no message: str() failed)"
 

@@ -5,7 +5,7 @@ from asyncio import InvalidStateError
 from tornado.ioloop import IOLoop
 
 from kiel import clock, escaping, futures
-from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name, text_of
+from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.producing.flush_counter import FlushCounter
 from kiel.producing.unseen_failures import UnseenFailures
@@ -174,7 +174,7 @@ class Outcomes(object):
         if isinstance(cause, TransactionAbortedError):
             # The transaction's owner receives this error.
             return
-        key = partition_name(topic, partition), text_of(cause)
+        key = partition_name(topic, partition), str(cause)
         more = self._log_once.admit(key, count)
         if more is None:
             self._schedule_counts()

@@ -20,7 +20,7 @@ missing topic would make every leader election refuse records.
 import itertools
 from collections.abc import Iterable
 
-from kiel.exc import MOST_NAMED, partition_name, text_of
+from kiel.exc import MOST_NAMED, partition_name
 lazy from kiel.producing.batching import Accumulator
 lazy from kiel.producing.intake import TopicState
 lazy from kiel.producing.producer_interface import Producer
@@ -60,7 +60,7 @@ class ProducerBuffer:
         """Count the topic's line as blocked, because of the error `cause`."""
         if topic not in self._causes:
             self._blocked_bytes += topic.line_bytes
-        self._causes[topic] = text_of(cause)
+        self._causes[topic] = str(cause)
 
     def unblock(self, topic: TopicState) -> None:
         if self._causes.pop(topic, None) is not None:

@@ -14,10 +14,7 @@ type ClientOrStream = Client | Table[Any, Any] | TopicStream
 
 
 class ClientLike(Protocol):
-    """A ClientOrStream in a public signature.
-
-    Type checkers know an application's clients from ``kiel/__init__.pyi``, whose classes do not derive from Client.
-    """
+    """A ClientOrStream in a public signature."""
 
     def metrics(self) -> dict[str, Any]: ...
 

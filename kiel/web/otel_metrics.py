@@ -9,7 +9,7 @@ from typing import Any
 
 from tornado import ioloop
 
-from kiel import __version__, escaping, exc, futures, libraries, loop_affinity
+from kiel import __version__, escaping, futures, libraries, loop_affinity
 from kiel.clients import internal_api
 from kiel.clients.client import Client
 from kiel.log_once import LogOnce
@@ -105,7 +105,7 @@ class _Instruments:
             self._histograms[instrument].record(seconds, attributes)
         except Exception as error:  # OpenTelemetry may call application code
             text = "OpenTelemetry failed to record a duration (further errors are not logged): %s: %s"
-            self._log_once.warning(text, type(error).__name__, exc.text_of(error))
+            self._log_once.warning(text, type(error).__name__, error)
 
     def _observe(self, instrument: Instrument, observation: Callable[..., Any], _: object) -> list[Any]:
         """The callback for a metric reader, which runs on any thread and observes the instruments in order."""

@@ -428,7 +428,7 @@ def test_what_a_broker_says_may_be_in_any_language(logbook):
             api.ProduceResponse(responses=[api.TopicProduceResponse(name="t", partition_responses=[part])])
         ])  # fmt: skip
         error = yield failure(producer.produce("t", b"x"))
-        assert text in exc.text_of(error)
+        assert text in str(error)
         logbook.expect(text)
         yield producer.close()
 
@@ -441,7 +441,7 @@ def test_what_a_serializer_says_may_be_in_any_language(logbook):
     with one_topic() as cluster:
         producer = yield connected(cluster, serializer=fail)
         error = yield failure(producer.produce(u"t", b"x"))
-        assert u"ung\xfcltig" in exc.text_of(error)
+        assert u"ung\xfcltig" in str(error)
         logbook.expect(u"ung\xfcltig")
         yield producer.close()
 

@@ -4,8 +4,6 @@ import collections
 import gc
 import traceback
 
-from kiel.exc import text_of
-
 PASSWORD = "open-sesame"
 WRONG_PASSWORD = "close-barley"
 # With this begin the tokens for Kafka that nobody has signed.
@@ -31,7 +29,7 @@ def told_by(error):
         each = waiting.pop()
         if isinstance(each, BaseException) and id(each) not in seen:
             seen.add(id(each))
-            told += [text_of(each), repr(each)]
+            told += [str(each), repr(each)]
             trace = traceback.TracebackException.from_exception(each, capture_locals=True)
             told += [str(frame.locals) for frame in trace.stack]
             waiting += [getattr(each, name, None) for name in ("cause", "__cause__", "__context__")]

@@ -84,7 +84,7 @@ from kiel.coordination.offsets import LANE, log
 from kiel.coordination.offsets.commit_outage import CommitOutage
 from kiel.coordination.offsets.offset_requests import oversized
 from kiel.coordination.offsets.shared_backoff import SharedBackoff
-from kiel.exc import BrokerError, CommitFailedError, DeadlineError, KielError, text_of
+from kiel.exc import BrokerError, CommitFailedError, DeadlineError, KielError
 from kiel.stored_errors import reset_traceback
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.commits import Committed, Results
@@ -123,7 +123,7 @@ class CommitSender:
         described: dict[str, list[str]] = {}
         for tp in sorted(outcomes):
             error = outcomes[tp]
-            outcome = "stored" if error is None else text_of(error)
+            outcome = "stored" if error is None else str(error)
             described.setdefault(outcome, []).append("%s[%d] at %d" % (tp[0], tp[1], offsets[tp]))
         for outcome, partitions in sorted(described.items()):
             log.debug("group %s: commit of %s: %s", self._group.name, ", ".join(partitions), outcome)

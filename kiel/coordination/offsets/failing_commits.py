@@ -10,7 +10,7 @@ from typing import Any
 from kiel import clock
 from kiel.cluster.remedies import remedy
 from kiel.coordination.offsets.commits import is_passing
-from kiel.exc import BrokerConnectionError, BrokerError, error_name, text_of
+from kiel.exc import BrokerConnectionError, BrokerError, error_name
 from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol import errors
 lazy from kiel.coordination.group_context import GroupContext
@@ -56,9 +56,9 @@ def _is_tolerated(group: GroupContext, tp: TP, error: KielError) -> bool:
 def _remedy(resource: str, error: KielError) -> str:
     """Prefer the advice that kiel has put into the error's message."""
     if isinstance(error, BrokerConnectionError) and is_passing(error):
-        return "Check the group's coordinator and the network: %s" % text_of(error)
+        return "Check the group's coordinator and the network: %s" % str(error)
     if not isinstance(error, BrokerError):
-        return text_of(error)
+        return str(error)
     if error.text and error.text != errors.lookup(error.code).text:
         return error.text
     return remedy("offset_commit", resource, error.name)
