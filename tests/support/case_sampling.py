@@ -14,8 +14,13 @@ UNSAMPLED_FILES = (
 )
 # A simulated crash abandons a process's coroutines and clients, which Python warns about.
 SIMULATED = ("tests/simulation/", "tests/programs/")
-# Hypothesis looks for references in objects that conftest.py hides from the garbage collector.
-WARNINGS_AS_ERRORS = pytest.mark.filterwarnings("error", "ignore:It looks like `register_random`")
+WARNINGS_AS_ERRORS = pytest.mark.filterwarnings(
+    "error",
+    # Hypothesis looks for references in objects that conftest.py hides from the garbage collector.
+    "ignore:It looks like `register_random`",
+    # Some tests fork on purpose, and pytest's workers have threads.
+    "ignore:This process .* is multi-threaded:DeprecationWarning",
+)
 
 
 def is_quick(item: pytest.Function) -> bool:
