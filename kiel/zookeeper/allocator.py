@@ -24,6 +24,7 @@ from kiel.zookeeper import shared_parents, shares
 from kiel.zookeeper.allocator_states import JOINING, READ_DUE, TRANSITIONS
 from kiel.zookeeper.group_assignment import GroupAssignment
 from kiel.zookeeper.link import Link
+from kiel.zookeeper.offset_store import OffsetStore
 from kiel.zookeeper.owner_cleanup import OwnerCleanup
 from kiel.zookeeper.owners import Owners
 from kiel.zookeeper.party import Party
@@ -132,6 +133,7 @@ class PartitionAllocator(object):
         self._root = "%s/%s" % (groups_path, _znode_name(self.group_name))
         self._owner_cleanup = OwnerCleanup(self.link, self._root + "/owners")
         self._shared_set = SharedSet(self.link, self._root + "/partitions", self._look_again, self._create_parents)
+        self.offset_store = OffsetStore(self.link, self._root + "/saved-offsets", self._create_parents)
         self._creator_pid = os.getpid()
         self._set_identity()
         self._seeds = set()  # the partitions that this member adds to a new partition list
@@ -325,6 +327,20 @@ class PartitionAllocator(object):
                 if (yield self._try(self.owners.release, asked)):
                     break
                 yield self._retry_pause()
+
+    @gen.coroutine
+    def _read_saved_offsets(self, tps):
+        """Return ``OffsetStore.read``, or None if that fails or outlasts the session in which `tps` were claimed."""
+        session_id = self.link.session_id
+        found = (yield self._try(self.offset_store.read, tps)) if self.link.is_connected else None
+        return found if session_id == self.link.session_id and self.link.session.state != "lost" else None
+
+    @gen.coroutine
+    def _write_saved_offsets(self, changes):
+        """Return whether ``OffsetStore.write`` has succeeded."""
+        if self._is_stopped or not self.link.is_connected:
+            return False
+        return bool((yield self._try(self.offset_store.write, changes)))
 
     def _retry_pause(self):
         return self._news.wait(0 if self._is_stopped else AGAIN_SECONDS)

@@ -4,6 +4,7 @@ from typing import Any
 
 from kiel.zookeeper.group_assignment import GroupAssignment
 from kiel.zookeeper.link import Link
+from kiel.zookeeper.offset_store import OffsetStore
 from kiel.zookeeper.owners import Owners
 
 _Partitions = Mapping[str, Collection[int]]
@@ -44,7 +45,10 @@ class PartitionAllocator:
     # For kiel.coordination, not for applications
     link: Link
     owners: Owners
+    offset_store: OffsetStore
     _assignment: GroupAssignment
     @property
     def shared(self) -> dict[str, set[int]]: ...
     def _read_by_others(self, topics: Iterable[str]) -> set[str]: ...
+    def _read_saved_offsets(self, tps: _TPs) -> Future[dict[tuple[str, int], bytes] | None]: ...
+    def _write_saved_offsets(self, changes: Mapping[tuple[str, int], bytes | None]) -> Future[bool]: ...

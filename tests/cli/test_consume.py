@@ -275,7 +275,7 @@ def test_group_member_without_partitions_exits_if_the_group_has_nothing_to_read(
     thread.start()
     try:
         assert assigned.wait(60)
-        status, out, err = kiel_cli(kafka, "consume", "cli-taken", "--group", "cli-taken", *FROM_START)
+        status, out, err = kiel_cli(kafka, "consume", "cli-taken", "--group", "cli-taken", "--yes", *FROM_START)
     finally:
         stop.set()
         thread.join()

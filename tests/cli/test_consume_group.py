@@ -25,7 +25,8 @@ async def waiting_command(kafka, name):
     async with kiel.ManagedConsumer(kafka.bootstrap, name, [name], **settings) as member:
         await member.wait_until_ready()
         with contextlib.closing(process.Server("consume-")) as command:
-            command.start(commands.command_line(kafka, "consume", name, "--group", name, "--from-beginning", "-e"))
+            arguments = "consume", name, "--group", name, "--from-beginning", "-e", "--yes"
+            command.start(commands.command_line(kafka, *arguments))
             await until(lambda: "waiting for group" in command.log() or not command.running)
             assert f"waiting for group {name} to commit partition 0 of" in command.log()
             yield member, command

@@ -3,12 +3,8 @@
 import argparse
 
 from kiel import Admin
-from kiel.clients.admin.groups import COMMIT_METADATA_PREFIXES
 from kiel.coordination.offsets import commit_tags
 from kiel.exc import AdminError, BrokerError, UnsupportedVersionError, UsageError
-
-# ``kiel consume`` starts its member's name with this, so that a later run recognizes its commits.
-COMMAND_NAME = "kiel-consume/"
 
 _HARM = "Joining would make their commits fail and skip their records; omit --group"
 
@@ -17,7 +13,8 @@ def add_to(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--workers-stopped",
         action="store_true",
-        help="state that the group's workers with partitions= have stopped, which Kafka cannot tell",
+        help="state that the group's workers with partitions=, or its former GroupedConsumers, have stopped, "
+        "which Kafka cannot tell",
     )
 
 
@@ -32,15 +29,23 @@ async def refuse_invisible_members(admin: Admin, group: str, topic: str, has_che
     if any(map(commit_tags.is_from_worker, texts)):
         text = "group %s has commits of workers with partitions=. %s, or stop them and pass --workers-stopped"
         raise UsageError(text % (group, _HARM))
-    if has_checked_zookeeper or not any(map(_is_from_application, texts)):
+    if has_checked_zookeeper or not any(map(commit_tags.is_from_application, texts)):
         return
+    if any(map(commit_tags.is_from_zookeeper_member, texts)):
+        text = "group %s may have running GroupedConsumers. %s, or pass a working --zookeeper to check for them. "
+        text += "If the group no longer uses ZooKeeper, pass --workers-stopped"
+        raise UsageError(text % (group, _HARM))
     if not await _has_been_joined(admin, group):
         text = "group %s may have running GroupedConsumers. %s, or pass a working --zookeeper to check for them"
         raise UsageError(text % (group, _HARM))
 
 
-def _is_from_application(metadata: str) -> bool:
-    return metadata.startswith(COMMIT_METADATA_PREFIXES) and not metadata.startswith("committed by " + COMMAND_NAME)
+async def member_count(admin: Admin, group: str) -> int:
+    """Return the number of the group's members in Kafka. Joining reports any error that matters."""
+    try:
+        return len((await admin.describe_groups(group))[group].members)
+    except AdminError:
+        return 0
 
 
 async def _has_been_joined(admin: Admin, group: str) -> bool:

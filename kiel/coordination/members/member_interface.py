@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING
 from kiel.cluster import coordinator
 
 if TYPE_CHECKING:
-    from typing import Any, Dict, FrozenSet, Optional, Sequence, Set, Tuple  # noqa: F401
+    from typing import Any, Dict, FrozenSet, Iterable, Optional, Sequence, Set, Tuple  # noqa: F401
 
     from kiel.coordination.offsets import CommitGeneration  # noqa: F401
     from kiel.coordination.offsets.commits import Committed  # noqa: F401
@@ -95,6 +95,15 @@ class Member(object):
         # type: (BrokerError) -> BrokerError
         """Return the result of a partition's commit that the coordinator has answered with this error."""
         return error
+
+    def commits_stored(self, tps):
+        # type: (Iterable[Tuple[str, int]]) -> None
+        """Called when the coordinator has stored this member's commit of these partitions."""
+
+    def effective_commit(self, tp, fetched):
+        # type: (Tuple[str, int], Committed) -> Committed
+        """Return the commit that counts for the application, given the one that the coordinator has."""
+        return fetched
 
     def offset_to_restore(self, tp):
         # type: (Tuple[str, int]) -> Optional[Committed]

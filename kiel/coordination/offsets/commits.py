@@ -37,6 +37,7 @@ class PartitionCommit:
     committed: int | None = None  # the offset of the latest commit, if that has succeeded
     committed_number = 0  # of the newest commit that has succeeded
     stored: Committed | None = None  # what the coordinator has last confirmed or returned
+    own: Committed | None = None  # the same, without what other clients have committed during this tenure
     refusal: KielError | None = None  # the non-retriable error of its automatic commits
     failing: tuple[float, KielError] | None = None  # since when its commits fail, and the latest error
 
@@ -138,6 +139,9 @@ class Commits:
 
     def stored(self, tp: TP) -> Committed | None:
         return self._get(tp).stored
+
+    def own(self, tp: TP) -> Committed | None:
+        return self._get(tp).own
 
     def refusal(self, tp: TP) -> KielError | None:
         """Return the non-retriable error of its automatic commit, while that waits for its next attempt."""
@@ -271,7 +275,7 @@ class Commits:
                 continue
             number, committed = partition.in_doubt
             if error is None:
-                partition.stored = committed
+                partition.stored = partition.own = committed
             is_decided = number == numbers[tp] if error is None else not is_passing(error)
             if is_decided:
                 partition.in_doubt = None
@@ -298,9 +302,11 @@ class Commits:
                 first, _ = partition.failing or (since, None)
                 partition.failing = first, error
 
-    def note_stored(self, tp: TP, committed: Committed) -> None:
+    def note_stored(self, tp: TP, committed: Committed, is_own: bool = True) -> None:
         if self.holds(tp):
             self._partitions[tp].stored = committed
+            if is_own:
+                self._partitions[tp].own = committed
 
     def confirm(self, offsets: Mapping[TP, int], number: int) -> None:
         """The explicit commit or transaction with this number has stored `offsets`."""

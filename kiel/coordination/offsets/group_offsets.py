@@ -54,6 +54,7 @@ class GroupOffsets:
         self.refusal = self.commits.refusal
         self.has_committed = self.commits.has_committed
         self.stored = self.commits.stored
+        self.own = self.commits.own
         # Requests
         self.fetch = self.fetcher.fetch
         self.fetch_once = self.fetcher.fetch_once
@@ -113,6 +114,11 @@ class GroupOffsets:
         """The length of the shortest commit metadata that a broker has refused as too large."""
         return self.metadata.shortest_refused
 
+    @property
+    def has_custom_metadata(self) -> bool:
+        """Whether the application has passed its own commit metadata to this member."""
+        return self.metadata.is_custom
+
     # -- transactions
 
     def prepare_transaction(
@@ -150,5 +156,6 @@ class GroupOffsets:
                 self.commits.note_stored(tp, committed)
                 current[tp] = committed.offset
         self.commits.confirm(current, number or self.commits.number())
+        self._group.member.commits_stored(current)
         for tp, offset in sought:
             self.commits.acknowledge(tp, offset)

@@ -19,10 +19,11 @@ class OffsetMetadata:
     def __init__(self, group: GroupContext) -> None:
         self._group = group
         self.shortest_refused: int | None = None  # the length of the shortest text that was too large
+        self.is_custom = False  # the application has passed its own
 
     @property
     def default(self) -> str:
-        return "committed by %s" % self._group.client.name
+        return commit_tags.COMMITTED_BY + self._group.client.name
 
     def attach(self, offsets: Mapping[TP, int], metadata: str | dict[TP, str] | None) -> dict[TP, Committed]:
         """Return the commits of `offsets`, with the leader epochs that are known. None is the default metadata."""
@@ -35,6 +36,7 @@ class OffsetMetadata:
     def _by_partition(self, offsets: Mapping[TP, int], metadata: str) -> dict[TP, str]:
         """Only the default metadata carries tags. The application's own is stored unchanged."""
         if metadata != self.default:
+            self.is_custom = True
             return dict.fromkeys(offsets, metadata)
         limit = (self.shortest_refused or float("inf")) - 1
         texts = {topic: self._group.starts.tagged(topic, metadata, limit) for topic in {tp[0] for tp in offsets}}

@@ -13,7 +13,7 @@ from typing import Any
 from tornado import gen
 
 from kiel import clock, escaping, futures
-from kiel.coordination.offsets import NO_GENERATION
+from kiel.coordination.offsets import NO_GENERATION, commit_tags
 from kiel.coordination.offsets.offset_restorer import OffsetRestorer
 from kiel.coordination.partition_lists import chunks
 from kiel.groups import verdict
@@ -300,7 +300,7 @@ class OffsetRecommitter:
             if committed is None:
                 self.note(tp, NO_OFFSET)
                 continue
-            self._group_offsets.commits.note_stored(tp, committed)
+            self._group_offsets.commits.note_stored(tp, committed, commit_tags.is_from_application(committed.metadata))
             if self._is_being_committed(tp):
                 self._due.requeue(tp)
             elif self._due.is_same(tp, committed.offset):

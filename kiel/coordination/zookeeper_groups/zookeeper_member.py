@@ -4,7 +4,7 @@ The PartitionAllocator supplies the assignment and moves the owner znodes. Owner
 for every kind of group.
 
 While the group id has members in Kafka, this member is superseded. It still holds its owner znodes and follows the
-assignment, but Ownership has none of the partitions.
+assignment, but Ownership has none of the partitions. ``saved_offsets.py`` decides where they resume.
 """
 import collections
 
@@ -12,9 +12,10 @@ from tornado import gen
 
 from kiel import clock, escaping, futures
 from kiel.coordination.members.unfenced_member import UnfencedMember
-from kiel.coordination.offsets import NO_GENERATION, CommitGeneration
+from kiel.coordination.offsets import NO_GENERATION, CommitGeneration, commit_tags
 from kiel.coordination.zookeeper_groups import kafka_members
 from kiel.coordination.zookeeper_groups.poll_timer import WARNING_SECONDS, PollTimer
+from kiel.coordination.zookeeper_groups.saved_offsets import SavedOffsets
 from kiel.coordination.zookeeper_groups.unread_partitions import NOT_POLLED, UnreadPartitions
 from kiel.groups import verdict
 from kiel.zookeeper import membership
@@ -27,8 +28,8 @@ NONE = frozenset()
 
 SUPERSEDED = (
     "the group has members in Kafka, such as ManagedConsumers, so Kafka rejects a GroupedConsumer's commits. This "
-    "member delivers nothing until they have left, and then resumes at the committed offsets. Unless you are moving "
-    "to or from ManagedConsumer, stop them or give them another group id"
+    "member delivers nothing until they have left, and then resumes at the application's last commits. Unless you are "
+    "moving to or from ManagedConsumer, stop them or give them another group id"
 )
 
 
@@ -40,12 +41,15 @@ class ZookeeperMember(UnfencedMember):
     :param max_poll_interval_ms: the consumer's setting
     """
 
+    commit_tag = commit_tags.ZOOKEEPER
+
     def __init__(self, group, allocator, drain_seconds, is_allocated=lambda: True, max_poll_interval_ms=None):
         super(ZookeeperMember, self).__init__(group)
         self._allocator = allocator
         self._is_allocated = is_allocated
         self._machine = membership.Membership(drain_seconds)
         self._is_superseded = False
+        self.saved_offsets = SavedOffsets(group, allocator)
         self._changed = futures.Bell()
         self._actions = collections.deque()
         self._performers = {
@@ -249,6 +253,9 @@ class ZookeeperMember(UnfencedMember):
     @gen.coroutine
     def _claim(self, tps):
         claimed, unanswered = yield self._allocator.take(tps)
+        new = claimed - self._machine.partitions(*HELD)
+        if new and not (yield self.saved_offsets.load(new)):
+            claimed, unanswered = NONE, tps
         self._apply(self._machine.claim_completed, claimed, unanswered)
 
     def _adopt(self, tps):
@@ -266,7 +273,12 @@ class ZookeeperMember(UnfencedMember):
 
     @gen.coroutine
     def _release(self, tps):
-        yield self._allocator.release(tps)
+        session_id = self._session.session_id
+        yield self.saved_offsets.flush()
+        # A later session may have claimed them again.
+        if session_id == self._session.session_id:
+            self.saved_offsets.forget(tps)
+            yield self._allocator.release(tps)
         self._apply(self._machine.released, tps)
 
     def _lose(self, tps, has_expired):
@@ -279,6 +291,7 @@ class ZookeeperMember(UnfencedMember):
         else:
             text = "group %s: other members took over these partitions while ZooKeeper was unreachable: %r"
             log.warning(text, self._group.name, sorted(tps))
+        self.saved_offsets.forget(tps)
         self._group.ownership.lose(tps)
 
     # -- commits
@@ -289,16 +302,25 @@ class ZookeeperMember(UnfencedMember):
         elif not self._is_superseded:
             log.warning("group %s: %s (%s)", self._group.name, SUPERSEDED, error.name)
             self._is_superseded = True
+            self.saved_offsets.save(self._group.ownership.tps)
             self._group.ownership.lose(self._machine.partitions(*HELD))
             self._group.member_changed()
             self._tasks.spawn(self._resume())
+
+    def commits_stored(self, tps):
+        # Kafka accepts a transaction's offsets even while the group has members.
+        if not self._is_superseded:
+            self.saved_offsets.delete(tps)
+
+    def effective_commit(self, tp, fetched):
+        return self.saved_offsets.effective(tp, fetched)
 
     @gen.coroutine
     def _resume(self):
         yield kafka_members.until_gone(self._group)
         if self._client.closing:
             return
-        log.info("group %s: its members in Kafka have left; resuming at the committed offsets", self._group.name)
+        log.info("group %s: its members in Kafka have left; resuming", self._group.name)
         self._is_superseded = False
         self._adopt(self._machine.partitions(*STARTED))
         self._group.member_changed()
