@@ -13,6 +13,7 @@ class HandlerCall(callback_scope.CallbackScope):
     def __init__(self, batch: LoopBatch) -> None:
         self.batch: LoopBatch | None = batch
         self.topics: set[str | None] = set()  # None is a call for any topic
+        self.has_committed_input = False
         self.has_aborted = False
         self.has_committed_after_abort = False
 

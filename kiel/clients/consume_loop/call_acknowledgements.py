@@ -1,11 +1,16 @@
 """What may be acknowledged while a loop's handler runs: by the handler, by a transaction, or by other code."""
 
 import weakref
-from typing import Any
+from typing import Any, NamedTuple
 
+from tornado import gen
 lazy from tornado.concurrent import Future
 
+from kiel.clients import internal_api
+from kiel.clients.consume_loop.failures import describe, log
+from kiel.clients.group import GroupConsumer
 from kiel.consuming.handler_call import current_call
+from kiel.exc import KielError, UsageError
 lazy from kiel.clients.consume_loop.loop_batch import LoopBatch
 
 WITHOUT_TOPIC = (
@@ -20,6 +25,18 @@ OUTSIDE_HANDLER = (
     "acknowledge(topic) was called outside the handler of topic %s, so it has no effect until the handler returns; "
     "remove the call, or move it into the handler"
 )
+SECOND_TRANSACTION = (
+    "the handler began a second transaction for %s, but the first one has committed the offsets of the whole batch. "
+    "Use one transaction per call, or omit batch=True. The batch is redelivered"
+)
+NOT_UNDONE = "group %s: %s may be committed without output; reset the group's offsets to its first records: %s"
+
+
+class Refusal(NamedTuple):
+    """A refused second transaction. ``undoing`` resolves when the batch's commit is undone, or that has failed."""
+
+    message: str
+    undoing: Future[None]
 
 
 class CallAcknowledgements:
@@ -34,6 +51,7 @@ class CallAcknowledgements:
         self.attempt: Future[None] | None = None
         self.work: list[Future[Any]] = []
         self.has_committed_call = False  # whether a transaction has included a running call's input
+        self.refusal: Refusal | None = None
         self._is_acknowledged_by_other = False
 
     # -- acknowledge()
@@ -108,6 +126,34 @@ class CallAcknowledgements:
             batch.consumer.acknowledge(batch.topic)
         else:
             batch.assignment.acknowledge_first(batch.tracked, count)
+
+    def refuse_transaction(self) -> UsageError:
+        """Rewind a batch whose first transaction has committed only part of its output, and return the error."""
+        if self.refusal is None:
+            what = describe(self._batch.topic, self._batch.offsets_of_call())
+            self.refusal = Refusal(SECOND_TRANSACTION % what, self._undo_commit(what))
+        return UsageError(self.refusal.message)
+
+    @gen.coroutine
+    def _undo_commit(self, what: str) -> Any:
+        """Move the committed offsets back too, because a restart would otherwise skip the rest of the batch."""
+        batch = self._batch
+        consumer = batch.consumer
+        assert isinstance(consumer, GroupConsumer)
+        positions = {}
+        for partition, offsets in batch.offsets_of_call().items():
+            batch.rewind(partition, offsets[0])
+            reader = batch.assignment.reader((batch.topic, partition))
+            if reader is None:
+                log.error(NOT_UNDONE, consumer.group_name, what, "partition %d was revoked" % partition)
+            elif reader.position is not None:
+                positions[batch.topic, partition] = reader.position
+        try:
+            if positions:
+                group_offsets = internal_api.group_context(consumer).offsets
+                yield group_offsets.commit(positions, None, consumer.api_timeout_ms / 1000.0, is_automatic=False)
+        except KielError as error:
+            log.error(NOT_UNDONE, consumer.group_name, what, error)
 
     def rewind_committed_call(self) -> None:
         """Retry a record whose call fails after its transaction, which may not have been all of its work."""

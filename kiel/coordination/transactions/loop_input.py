@@ -11,11 +11,6 @@ lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.consumer_interface import LoopBatch
 lazy from kiel.consuming.delivered_offsets import TransactionOwner
 
-AFTER_COMMIT = (
-    "the batch handler of topic %s began a second transaction in one call. The first one committed the whole batch, "
-    "so an abort or a crash now loses records; use one transaction per call, or omit batch=True"
-)
-
 
 class LoopInput:
     """:param owner: the code that began the transaction, or None if that was kiel"""
@@ -73,19 +68,22 @@ class LoopInput:
                 % (group_name, ", ".join(sorted(candidates)))
             )
 
-    def warn_if_repeated(self, topics: Collection[str]) -> None:
-        """Only a call's first transaction can commit its input."""
+    def check_first(self, topics: Collection[str]) -> None:
+        """Raise if an earlier transaction of this call has committed the batch, and the call has no other input."""
         own = self._own_batch
         if self._call is None or own is None or own.topic not in topics:
             return
-        if self._call.has_aborted or self._consumed_by_handler:
-            return
-        if own.is_one_call and own.acknowledgements.has_committed_call:
-            self._assignment.overrides.warn_once(AFTER_COMMIT % own.topic)
+        if own.is_one_call and own.is_running and self._call.has_committed_input and not self._consumed_by_handler:
+            raise own.acknowledgements.refuse_transaction()
 
-    def committed(self) -> None:
-        if self._call is not None and self._call.has_aborted:
+    def committed(self, topics: Collection[str]) -> None:
+        if self._call is None:
+            return
+        own = self._own_batch
+        if self._call.has_aborted:
             self._call.has_committed_after_abort = True
+        elif own is not None and own.topic in topics:
+            self._call.has_committed_input = True
 
     def aborted(self, topics: Collection[str]) -> None:
         own = self._own_batch

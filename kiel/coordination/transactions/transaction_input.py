@@ -107,7 +107,7 @@ class TransactionInput:
         if self._assignment.batches.taken is not None:
             text = "group %s: the consumer is already in another transaction; commit or abort that one first"
             raise UsageError(text % self.group_name)
-        self._loops.warn_if_repeated(self._covered(self._assignment.loops))
+        self._loops.check_first(self._covered(self._assignment.loops))
         covered = self._covered(self._assignment.batches.open)
         if self._topics is None and not is_late:
             try:
@@ -223,7 +223,7 @@ class TransactionInput:
 
     def committed(self) -> None:
         """The transaction is committed."""
-        self._loops.committed()
+        self._loops.committed(self._claimed)
         ids = self._consumer.cluster.current_ids
         recreated = {topic for topic, sent_id in self._topic_ids.items() if ids.get(topic, sent_id) != sent_id}
         self._accepted.update(self._commits)
