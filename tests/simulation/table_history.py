@@ -30,7 +30,8 @@ Wait = collections.namedtuple("Wait", "call start end contents write known_incar
 
 @dataclasses.dataclass(eq=False)
 class Write:
-    """A `value` of None is a tombstone. A table skips an invalid write. `number` is its index in the run's writes.
+    """A `value` of None is a tombstone. An invalid write has a value too, which a table can only raise for.
+    `number` is its index in the run's writes.
 
     The log cleaner or retention removes it at `removed_at`, and the log start offset passes it at `expired_at`.
     """
@@ -70,8 +71,8 @@ class Reader:
 
     def can_read(self, write, time):
         if self.reads_committed:
-            return write.is_valid and write.state == COMMITTED and write.decided_at <= time
-        return write.is_valid and write.written_at <= time
+            return write.state == COMMITTED and write.decided_at <= time
+        return write.written_at <= time
 
 
 @dataclasses.dataclass(eq=False)

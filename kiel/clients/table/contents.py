@@ -7,14 +7,18 @@ a winner can be followed by a record with a lower timestamp, or be removed by re
 
 import collections
 import itertools
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-from kiel.exc import ConfigurationError
+from kiel.clients.table.invalid_records import PartlyInvalid, for_storage
+from kiel.exc import ConfigurationError, DeserializationError
 from kiel.protocol.records import Record
 
-# (key, old value, new value). None means that the key is absent.
+# (key, old value, new value). None means that the key is absent or invalid.
 type Change[K, V] = tuple[K, V | None, V | None]
+
+# A record's value, its error, or None for a tombstone
+type Candidate[V] = V | DeserializationError | None
 
 # An origin is a record's timestamp, partition and offset in one integer, which is far smaller than a tuple.
 # The winner has the highest origin.
@@ -34,32 +38,47 @@ def _partition(origin: int) -> int:
 
 
 class Contents[K, V]:
-    """``values`` is the dict that the table serves.
+    """``values`` has the valid values, and ``invalid`` the error of each key whose winner cannot be deserialized.
+
+    ``undecodable`` is {(partition, raw key): offset} for the keys that cannot be decoded, and have no tombstone.
 
     :param decodes_keys: whether keys arrive as bytes, to be decoded as UTF-8
-    :param on_invalid_key: called with a skipped Record and the reason
+    :param on_invalid: called with a Record whose key or value is unusable, and the reason
     :param on_moved_key: called with the first Record whose key has moved, and the key's other partition
+    :param on_view_change: called when ``view`` must be read again
     """
 
     def __init__(
         self,
         decodes_keys: bool,
-        on_invalid_key: Callable[[Record, str], None],
+        on_invalid: Callable[[Record, str], None],
         on_moved_key: Callable[[Record, int], None],
+        on_view_change: Callable[[], None],
     ) -> None:
         self.values: dict[K, V] = {}
+        self.invalid: dict[K, DeserializationError] = {}
+        self.undecodable: dict[tuple[int, bytes], int] = {}
         # Set by the first key that cannot be hashed
         self.key_error: ConfigurationError | None = None
         self._decodes_keys = decodes_keys
-        self._on_invalid_key = on_invalid_key
+        self._on_invalid = on_invalid
+        self._on_view_change = on_view_change
         self._on_moved_key = on_moved_key
         # This includes deleted keys, because another partition may still deliver an older value.
         self._origins: dict[K, int] = {}
-        self._moved: dict[K, dict[int, tuple[int, V | None]]] = {}  # {key: {partition: (origin, value)}}
+        self._moved: dict[K, dict[int, tuple[int, Candidate[V]]]] = {}  # {key: {partition: (origin, value)}}
         self._tombstones: collections.deque[tuple[float, K, int]] = collections.deque()  # (time applied, key, origin)
 
+    @property
+    def view(self) -> Mapping[K, V]:
+        """What the table serves. Without invalid keys, a lookup runs no Python code."""
+        return PartlyInvalid(self.values, self.invalid) if self.invalid else self.values
+
     def apply(self, records: Iterable[Record], now: float, changes: list[Change[K, V]] | None = None) -> None:
-        """Store the records, and append the changes to `changes` unless that is None."""
+        """Store the records, and append the changes to `changes`.
+
+        A value may be a DeserializationError. `changes` may be None, which is faster, only if none has ever been.
+        """
         values = self.values
         origins = self._origins
         decodes_keys = self._decodes_keys
@@ -69,7 +88,7 @@ class Contents[K, V]:
             key = record.key
             value = record.value
             if key is None:
-                self._on_invalid_key(record, "it has no key")
+                self._reject_missing_key(record)
                 continue
             if record.timestamp != timestamp or record.partition != partition:
                 timestamp = record.timestamp
@@ -94,18 +113,44 @@ class Contents[K, V]:
                         changes.append(change)
                     continue
                 origins[key] = origin
-            if changes is not None and (value is not None or key in values):
-                changes.append((key, values.get(key), value))
-            if value is None:
+            if changes is not None:
+                change = self._store(key, self._candidate(record))
+                if change is not None:
+                    changes.append(change)
+            elif value is None:
                 values.pop(key, None)
             else:
                 values[key] = value
 
+    def _candidate(self, record: Record) -> Candidate[V]:
+        value: Candidate[V] = record.value
+        if isinstance(value, DeserializationError):
+            self._on_invalid(
+                record, "reading its key raises until a valid record or a tombstone replaces it: %s" % value
+            )
+            return for_storage(value)
+        return value
+
+    def _reject_missing_key(self, record: Record) -> None:
+        error = record.value
+        if isinstance(error, DeserializationError) and error.record.key is not None:
+            self._reject_undecodable(error.record, "its key is invalid: %s" % error)
+        else:
+            self._on_invalid(record, "it has no key")
+
+    def _reject_undecodable(self, raw: Record, reason: str) -> None:
+        """It may have been meant to replace any value. Only a tombstone with the same bytes withdraws it."""
+        if raw.value is None:
+            self.undecodable.pop((raw.partition, raw.key), None)
+        else:
+            self.undecodable[raw.partition, raw.key] = raw.offset
+        self._on_invalid(raw, reason)
+
     def _reject_key(self, record: Record, error: Exception) -> None:
         if self._decodes_keys:
-            self._on_invalid_key(record, "its key is not UTF-8; set key_deserializer")
+            self._reject_undecodable(record, "its key is not UTF-8; set key_deserializer")
             return
-        self._on_invalid_key(record, "its key cannot be hashed")
+        self._on_invalid(record, "its key cannot be hashed")
         if self.key_error is None:
             text = (
                 "the key of %s[%d] at offset %d cannot be hashed (%s); make key_deserializer return a string or tuple"
@@ -118,22 +163,31 @@ class Contents[K, V]:
             if not self._moved:
                 self._on_moved_key(record, _partition(previous))
             self._origins[key] = _MOVED
-            self._moved[key] = {_partition(previous): (previous, self.values.get(key))}
+            self._moved[key] = {_partition(previous): (previous, self.invalid.get(key) or self.values.get(key))}
         candidates = self._moved[key]
         winner = max(candidates.values())[0]
         if origin < 0 and winner < 0:
             # Before Kafka 0.10, records have no timestamps. Only the order of arrival is left.
             candidates.clear()
-        candidates[record.partition] = origin, record.value
+        candidates[record.partition] = origin, self._candidate(record)
         new_winner, value = max(candidates.values())
         return None if new_winner == winner else self._store(key, value)
 
-    def _store(self, key: K, value: V | None) -> Change[K, V] | None:
+    def _store(self, key: K, value: Candidate[V]) -> Change[K, V] | None:
+        """Another thread may be reading, so a key enters one dict before it leaves the other."""
         old = self.values.get(key)
+        if isinstance(value, DeserializationError):
+            self.invalid[key] = value
+            if len(self.invalid) == 1:
+                self._on_view_change()
+            self.values.pop(key, None)
+            return None if old is None else (key, old, None)
         if value is None:
             self.values.pop(key, None)
         else:
             self.values[key] = value
+        if self.invalid.pop(key, None) is not None and not self.invalid:
+            self._on_view_change()
         return None if old is None and value is None else (key, old, value)
 
     def _forget(self, key: K) -> None:
@@ -165,6 +219,13 @@ class Contents[K, V]:
         self._moved[key] = remaining
         winner, value = max(remaining.values())
         return None if winner == max(candidates.values())[0] else self._store(key, value)
+
+    def expire_undecodable(self, starts: dict[int, int]) -> Iterator[None]:
+        """Remove, in steps, the undecodable keys whose records precede {partition: log start offset}."""
+        for partition, key in list(self.undecodable):
+            if self.undecodable[partition, key] < starts.get(partition, 0):
+                del self.undecodable[partition, key]
+            yield None
 
     def has_tombstones_before(self, time: float) -> bool:
         return bool(self._tombstones) and self._tombstones[0][0] < time

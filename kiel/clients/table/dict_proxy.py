@@ -37,7 +37,7 @@ class DictProxy[K, V](Mapping[K, V]):
         self._values: Any = self._dict
         self._items: Any = self._dict
 
-    def _serve(self, new: dict[K, V]) -> None:
+    def _serve(self, new: Mapping[K, V]) -> None:
         self._dict, self._keys, self._values, self._items = new, new.keys(), new.values(), new.items()
 
     if TYPE_CHECKING:

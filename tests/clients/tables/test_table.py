@@ -253,20 +253,6 @@ def test_outage_serves_the_last_state_and_shows_staleness(cluster, logbook):
         logbook.allow(text)
 
 
-def test_invalid_records_are_skipped_counted_and_logged(cluster, logbook):
-    async def main():
-        write(cluster, tea=1)
-        cluster.produce("events", 2)
-        cluster.produce("events", 3, key=b"\xff")
-        cluster.produce("events", b"{", key="tea", serializer=bytes)
-        async with kiel.Table(cluster.brokers, "events") as table:
-            assert (table, table.health()["skipped"]) == ({"tea": 1}, 3)
-
-    run(main())
-    for text in "has no key", "cannot be deserialized":
-        logbook.expect(text)
-
-
 def test_unhashable_key_raises_from_connect_and_from_waits(cluster, logbook):
     async def main():
         async with kiel.Table(cluster.brokers, "events", key_deserializer=bytes.split) as running:

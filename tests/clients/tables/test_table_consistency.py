@@ -175,12 +175,13 @@ def test_waits_end_when_the_record_is_applied_and_name_a_stuck_callback(cluster)
     run(main())
 
 
-def test_catch_up_passes_a_skipped_record_that_follows_a_coroutine_callback(cluster, logbook):
+def test_catch_up_passes_a_transaction_marker_that_follows_a_coroutine_callback(cluster):
     async def main():
         async with kiel.Table(
             cluster.brokers, "events", on_change=lambda *_: asyncio.sleep(0.2), max_wait_time=9000
         ) as table:
-            cluster.produce_many("events", [b"1", b"{"], key=bytes, serializer=bytes)
+            async with kiel.Producer(cluster.brokers, transactional_id="id") as producer, producer.transaction():
+                await producer.produce("events", 1, key="tea")
             await until(lambda: table)
             # The first call ends during the callback, and the second one after it.
             for _ in range(2):
@@ -188,7 +189,6 @@ def test_catch_up_passes_a_skipped_record_that_follows_a_coroutine_callback(clus
                 await asyncio.sleep(1)
 
     run(main())
-    logbook.expect("cannot be deserialized")
 
 
 def test_on_change_can_wait_for_its_own_update_and_close_the_table(cluster):

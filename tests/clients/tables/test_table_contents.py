@@ -22,7 +22,7 @@ def record(partition, offset, timestamp, key, value):
 
 
 def new_contents():
-    return Contents(False, pytest.fail, lambda *_: None)
+    return Contents(False, pytest.fail, lambda *_: None, pytest.fail)
 
 
 @given(WRITES, st.randoms(use_true_random=False), st.dictionaries(PARTITIONS, st.integers(0, 10)))

@@ -65,8 +65,7 @@ def _expected(run, reader, time):
     """Return {key: value or None} for a table that has caught up, without the keys for which tables may differ.
 
     They may if compaction has removed a partition's last readable record of the key, unless that is a tombstone
-    without an older value in the log. An invalid or aborted record can cause that, and so can a moved key.
-    Manual: "Compaction can remove a key's last valid value in favour of an invalid record".
+    without an older value in the log. An aborted record can cause that, and so can a moved key.
     Manual: "nor because a reload was slow; it logs a warning for that".
     """
     expected = {}
@@ -222,25 +221,33 @@ def caught_up_tables_are_equal(history):
 
 @table_check
 def callbacks_match_the_changes(history, run, reader):
-    """Applying the callbacks to the first load gives the table's contents, one update at a time."""
+    """Applying the callbacks to the first load gives the table's contents, one update at a time.
+
+    on_change gets None for an invalid value.
+    """
+    invalid = {(each.key, each.value) for each in run.writes if not each.is_valid}
+
+    def valid(contents):
+        return {key: value for key, value in contents.items() if value is not None and (key, value) not in invalid}
+
     loads = [each for each in reader.waits if each.call == CONNECT and each.contents is not None]
     if not (reader.has_callback and loads):
         return
     loaded_at = loads[0].end + CALLBACK_START_SECONDS
     early = {each.key: each.old for each in reversed(reader.changes) if each.start <= loaded_at}
-    replayed = {**loads[0].contents, **early}
+    replayed = {**valid(loads[0].contents), **early}
     busy_until = 0.0
     for change in reader.changes:
         yield APPLIED
         text = f"{reader.name}: on_change({change.key}, {change.old}, {change.new}) at {change.start:.3f}"
         if change.start < busy_until:
             yield Violation("callbacks overlap", text)
-        if change.old != replayed.get(change.key) or change.new != change.served or change.old == change.new:
+        served = None if (change.key, change.served) in invalid else change.served
+        if change.old != replayed.get(change.key) or change.new != served or change.old == change.new:
             yield Violation("wrong callback", text)
         replayed[change.key] = change.new
         busy_until = change.end
-    replayed = {key: value for key, value in replayed.items() if value is not None}
-    if reader.final is not None and replayed != reader.final.contents:
+    if reader.final is not None and valid(replayed) != valid(reader.final.contents):
         yield Violation("change not reported", f"{reader.name} has {reader.final.contents}, but reported {replayed}")
 
 
@@ -265,7 +272,8 @@ def no_update_is_skipped(history, run, reader):
             for each in writes:
                 is_earlier = each.partition == write.partition and each.offset < write.offset and each.value is not None
                 has_moved = any(other.partition != each.partition for other in run.by_key[incarnation, each.key])
-                if is_earlier and not has_moved and reader.can_read(each, time) and each.removed_at > time:
+                is_readable = each.is_valid and reader.can_read(each, time)
+                if is_earlier and not has_moved and is_readable and each.removed_at > time:
                     if (each.key, each.value) not in reported:
                         yield Violation("update skipped", f"{reader.name} reported {write}, but not {each}")
 

@@ -119,7 +119,7 @@ class TableTopic:
                 write.offset = offset
                 write.decided_at = now
                 value = None if write.value is None else b"%d" % write.value
-                builder.append(self._timestamp, write.key.encode(), value if is_valid else b"{", None)
+                builder.append(self._timestamp, write.key.encode(), value if is_valid else b"{" + value, None)
             sequence = sum(each.partition == partition for each in self._transaction)
             producer = (self._producer_id, 0, sequence, True) if is_transactional else ()
             self._state.write(TOPIC, partition, builder.build(*producer))
@@ -132,7 +132,7 @@ class TableTopic:
         self._append(self._random_updates())
 
     async def write_invalid(self):
-        self._append(self._random_updates()[:1], is_valid=False)
+        self._append([(self._random.choice(KEYS), next(self._values))], is_valid=False)
 
     async def write_invalid_key(self):
         partition = self._random.choice(list(self._state.topics[TOPIC]))

@@ -178,12 +178,19 @@ class Application:
 
     def _look(self):
         """Record and return the table's contents."""
-        contents = self._table.copy()
+        contents = {key: self._read(key) for key in self._table}
         snapshots = self._reader.snapshots
         if not snapshots or snapshots[-1].contents != contents:
             self._process.log(f"sees {contents}")
             snapshots.append(Snapshot(self._world.now(), contents))
         return contents
+
+    def _read(self, key):
+        """An invalid write shows as its value, so that the checks can tell which one the table raises for."""
+        try:
+            return self._table[key]
+        except kiel.DeserializationError as error:
+            return int(error.record.value.removeprefix(b"{"))
 
     def _deserialize(self, value):
         """This also runs during a reload."""
