@@ -8,7 +8,8 @@ from tornado import gen
 from kiel import clock, escaping
 from kiel.exc import KielError
 from kiel.protocol import errors
-from kiel.protocol.describe_configs import DescribeConfigsResponse, all_configs_request
+from kiel.protocol.describe_configs import all_configs_request
+from kiel.share.group_configs import GROUP, Configs
 from kiel.share.session_handler import is_retriable_error
 lazy from kiel.background_tasks import BackgroundTasks
 lazy from kiel.share.consumer_interface import ShareConsumer
@@ -20,24 +21,18 @@ DEFAULT_LIMIT = 5
 MIN_LIMIT = 2
 DEFAULT_WINDOW = 2000
 
-# Kafka's config resource types
+# Kafka's code for a config resource type
 BROKER = 4
-GROUP = 32
 
 GROUP_CONFIG = "share.delivery.count.limit"
 BROKER_CONFIG = "group.share.delivery.count.limit"
 WINDOW_CONFIG = "share.partition.max.record.locks"
 
 
-def read_limit(response: DescribeConfigsResponse) -> int | KielError | None:
-    """Return the limit in a DescribeConfigs response, its error, or None if it has no limit."""
-    for result in response.results:
-        if result.error_code:
-            return errors.exception(result.error_code, result.resource_name, result.error_message)
-        for config in result.configs:
-            if config.name in (GROUP_CONFIG, BROKER_CONFIG) and (config.value or "").isdecimal():
-                return max(MIN_LIMIT, int(config.value))
-    return None
+def _integer(configs: Configs, *names: str) -> int | None:
+    """Return the value of the first of these configs that the broker reports."""
+    values = [configs[name].value or "" for name in names if name in configs]
+    return next((int(value) for value in values if value.isdecimal()), None)
 
 
 class DeliveryLimit:
@@ -54,10 +49,11 @@ class DeliveryLimit:
         self.window = DEFAULT_WINDOW
         self.is_ready = False
 
-    def note_window(self, response: DescribeConfigsResponse) -> None:
-        for config in (each for result in response.results for each in result.configs):
-            if config.name in (WINDOW_CONFIG, "group." + WINDOW_CONFIG) and (config.value or "").isdecimal():
-                self.window = int(config.value)
+    def _read(self, configs: Configs) -> int | None:
+        """Store the window, and return the limit, or None if the broker does not report it."""
+        self.window = _integer(configs, WINDOW_CONFIG, "group." + WINDOW_CONFIG) or self.window
+        limit = _integer(configs, GROUP_CONFIG, BROKER_CONFIG)
+        return None if limit is None else max(MIN_LIMIT, limit)
 
     def is_last(self, delivery_count: int) -> bool:
         return delivery_count >= self.value
@@ -104,4 +100,5 @@ class DeliveryLimit:
             results = yield self._client.send({broker_id: all_configs_request(kind, [name])})
         except KielError as error:
             return error
-        return results[broker_id]
+        result = results[broker_id]
+        return result if isinstance(result, KielError) else self._read(result)

@@ -1,21 +1,26 @@
 """Share group membership: the heartbeats of the consumer protocol, without exclusive ownership."""
 
 from collections.abc import Callable
+from typing import Any
+
+from tornado import gen
 
 from kiel.coordination.members.broker_member import subscribed_topics
 from kiel.coordination.members.heartbeat_member import HeartbeatMember
 from kiel.exc import ConfigurationError, UnknownTopicError, UnsupportedVersionError
+from kiel.groups import events
 from kiel.groups.base_state_machine import Settings
 from kiel.protocol.share_acknowledge import ShareAcknowledgeRequest
 from kiel.protocol.share_fetch import ShareFetchRequest
 from kiel.protocol.share_group_heartbeat import ShareGroupHeartbeatRequest
 from kiel.share import unassigned_topics
 from kiel.share.fetcher import ShareFetcher
+from kiel.share.group_configs import SafeDefaults
 from kiel.share.lock_tracker import SharePartition
 from kiel.type_aliases import TP
 lazy from kiel.connection import Connection
 lazy from kiel.coordination.subscription import Subscription
-lazy from kiel.groups.actions import SendGroupHeartbeat
+lazy from kiel.groups.actions import FindCoordinator, SendGroupHeartbeat
 lazy from kiel.protocol.schema import Response
 
 # Kafka's default. The broker does not report the group's session timeout.
@@ -45,6 +50,10 @@ class ShareMember(HeartbeatMember):
     group_protocol = "share"
     topic_ids: frozenset[bytes] = frozenset()
 
+    def __init__(self, group: ShareContext, settings: Settings) -> None:
+        super().__init__(group, settings)
+        self._safe_defaults = SafeDefaults(group.client, group.tasks, self._response_timeout_ms)
+
     def start(self) -> None:
         super().start()
         self._group.tasks.spawn(unassigned_topics.watch(self._group))
@@ -53,6 +62,16 @@ class ShareMember(HeartbeatMember):
         if response.assignment is not None and id(response.request) in self._asked:
             self.topic_ids = frozenset(each.topic_id for each in response.assignment.topic_partitions)
         super().read(response)
+
+    @gen.coroutine
+    def _find_coordinator(self, action: FindCoordinator) -> Any:
+        """The first step of a join waits for the group's configs, and is retried or fails with them."""
+        if not self._safe_defaults.is_done:
+            error = yield self._safe_defaults.apply()
+            if error is not None:
+                self.post(events.Failed(action.attempt, error))
+                return
+        yield super()._find_coordinator(action)
 
     def _build_heartbeat(self, action: SendGroupHeartbeat) -> ShareGroupHeartbeatRequest:
         return ShareGroupHeartbeatRequest(

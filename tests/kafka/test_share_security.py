@@ -13,8 +13,10 @@ from tests.support.waiting import until
 
 pytestmark = secured.ONLY_LATEST
 
+CONSUME = [("read", "group"), ("describe-configs", "group"), ("read", "topic")]
 
-def run(servers, test, permissions):
+
+def run(servers, test, permissions, **configs):
     """Call test(queue, client settings) for a principal with `permissions`: (operation, resource) pairs."""
     queue = JobQueue(servers.bootstrap)
     principal = "User:" + secured.TENANT
@@ -26,7 +28,7 @@ def run(servers, test, permissions):
 
     async def main():
         async with queue.cleanup:
-            await queue.create()
+            await queue.create(**configs)
             await queue.put(range(2))
             await grant(servers, [Acl(principal, operation, *resources[name]) for operation, name in permissions])
             await test(queue, servers.security.options("SASL_SSL", secured.mechanism_of("PLAIN", secured.TENANT)))
@@ -50,7 +52,8 @@ def test_documented_acls_suffice_and_locks_survive_reauthentication(secured_kafk
         async with kiel.Admin(**settings) as admin:
             assert await admin.reset_offsets(queue.group, queue.topic, to=1) == await admin.committed(queue.group)
 
-    run(secured_kafka, test, [("read", "group"), ("read", "topic"), ("create", "dlq"), ("write", "dlq")])
+    permissions = [*CONSUME, ("create", "dlq"), ("write", "dlq")]
+    run(secured_kafka, test, permissions, isolation_level="read_committed")
     logbook.expect("invalid job")
 
 
@@ -66,6 +69,22 @@ def test_authorization_error_names_denied_group_or_topic(secured_kafka, denied, 
     async def test(queue, settings):
         async with kiel.ShareConsumer(group=queue.group, topics=[queue.topic], **settings) as consumer:
             with pytest.raises(kiel.AuthorizationError, match=getattr(queue, denied)):
+                await next_batch(consumer)
+
+    run(secured_kafka, test, [*permissions, ("describe-configs", "group")], isolation_level="read_committed")
+
+
+@pytest.mark.parametrize(
+    "command, permissions",
+    [
+        ("kiel acls add", [("read", "group"), ("read", "topic")]),
+        ("kiel configs set group .* share.isolation.level=read_committed", CONSUME),
+    ],
+)
+def test_error_gives_the_command_if_a_default_cannot_be_replaced(secured_kafka, command, permissions):
+    async def test(queue, settings):
+        async with kiel.ShareConsumer(group=queue.group, topics=[queue.topic], **settings) as consumer:
+            with pytest.raises(kiel.ConfigurationError, match=command):
                 await next_batch(consumer)
 
     run(secured_kafka, test, permissions)

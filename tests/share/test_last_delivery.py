@@ -205,8 +205,8 @@ async def test_delivery_limit_falls_back_to_broker_config_then_default(queue, re
         result = DescribeConfigsResult(resource_name=queue.group)
         if response == "disconnect":
             return proxy.hooks.clear()
-        if response == "denied":
-            result.error_code = errors.named("GROUP_AUTHORIZATION_FAILED").code
+        if request.resources[0].resource_type == BROKER and response == "denied":
+            result.error_code = errors.named("CLUSTER_AUTHORIZATION_FAILED").code
         elif request.resources[0].resource_type == BROKER:
             result.configs = [DescribeConfigsResourceResult(name=BROKER_CONFIG, value="3")]
         return request.response(results=[result])

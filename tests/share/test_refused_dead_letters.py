@@ -39,7 +39,7 @@ async def test_size_limit_is_raised_for_a_large_job(queue, logbook):
 
 
 # With this limit, the first delivery already runs alone.
-@scenario(delivery_count_limit=2)
+@scenario(delivery_count_limit=2, isolation_level="read_committed")
 async def test_other_jobs_continue_if_the_size_limit_cannot_be_raised(queue, logbook):
     queue.cluster.push_errors("incremental_alter_configs", ["TOPIC_AUTHORIZATION_FAILED"] * 1000)
     handled = []

@@ -403,7 +403,7 @@ def test_cancelled_calls_do_not_stop_connecting(cluster, kind):
             cluster.broker_up()
             await consumer.wait_until_ready()
             cluster.produce("t", "new")
-            assert (await call)[0] == ("old" if kind == "classic" else "new")
+            assert (await call)[0] == ("new" if kind == "single" else "old")
 
     asyncio.run(scenario())
 
@@ -496,8 +496,7 @@ def test_share_consumer_returns_empty_batches(cluster):
             assert UNREACHABLE in consumer.health()["connection_error"]
             cluster.broker_up()
             await consumer.wait_until_ready()
-            cluster.produce("t", "new")
-            assert await background_connection.next_batch(consumer) == ["new"]
+            assert await background_connection.next_batch(consumer) == ["old"]
 
     asyncio.run(scenario())
 

@@ -170,6 +170,8 @@ def test_single_consumer_waits_for_the_topic_of_a_running_call(cluster):
 
 def test_share_consumers_set_the_start_offset_and_keep_what_they_acquire(cluster):
     async def scenario():
+        async with kiel.Admin(cluster.brokers) as admin:
+            await admin.alter_configs("group", {"jobs": {"share.auto.offset.reset": "latest"}})
         async with kiel.ShareConsumer(cluster.brokers, "jobs", ["orders"]) as first:
             await first.wait_until_ready()
             cluster.produce("orders", "after")

@@ -33,7 +33,7 @@ class ShareOperation(Operation):
         self._topics = pick([[INPUT], [INPUT, SECOND_INPUT]])
         self._on_error = pick(["hold", "hold", "skip", "raise", self._note_undecodable, self._note_undecodable_later])
         self._key_deserializer = pick([None, bytes])
-        self._limit_source = pick(["group", "group", "broker", "nobody", "denied"])
+        self._limit_source = pick(["group", "group", "broker", "nobody", "nobody"])
         self._max_records = pick([2, 500])
         self._concurrency = pick([2, 100])
         self._blocked = {}
@@ -54,9 +54,8 @@ class ShareOperation(Operation):
         # The repr of a method has an address, which would differ between runs.
         on_error = getattr(self._on_error, "__name__", self._on_error)
         self.history.log("workload", f"process() {self._runs_process}, on_error {on_error}")
-        with self.failing(["describe_configs"] * (self._limit_source == "denied"), "GROUP_AUTHORIZATION_FAILED"):
-            with registered(self.world.cluster.on_response, self._hide_limit):
-                await super().run()
+        with registered(self.world.cluster.on_response, self._hide_limit):
+            await super().run()
 
     def _hide_limit(self, channel, call, response):
         for result in response.results if call.api == "describe_configs" else ():

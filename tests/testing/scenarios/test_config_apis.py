@@ -7,7 +7,7 @@ from kiel.protocol.list_config_resources import ListConfigResourcesRequest
 from kiel.testing.apis.configs import BROKER, GROUP, TOPIC
 from kiel.testing.state import configs
 from tests.testing.scenarios.config_requests import await_config, describe_configs, replace_configs, update_configs
-from tests.testing.scenarios.raw_requests import error_of
+from tests.testing.scenarios.raw_requests import error_of, repeat
 
 
 def test_topic_and_group_configs_have_kafkas_types(wire, topic, group):
@@ -15,6 +15,19 @@ def test_topic_and_group_configs_have_kafkas_types(wire, topic, group):
         found = describe_configs(wire, resource_type, name, synonyms=False)
         for config, definition in definitions.items():
             assert (found[config].config_type, found[config].synonyms) == (definition.config_type, []), config
+
+
+@pytest.mark.parametrize(
+    "config, default", [("share.auto.offset.reset", "latest"), ("share.isolation.level", "read_uncommitted")]
+)
+def test_share_group_config_has_the_default_source_until_it_is_set(wire, group, config, default):
+    def described():
+        found = describe_configs(wire, GROUP, group)[config]
+        return found.value, found.config_source
+
+    assert described() == (default, 5)
+    assert update_configs(wire, GROUP, group, {config: default}) == "NONE"
+    assert repeat(described, lambda found: found != (default, 5)) == (default, 8)
 
 
 def test_broker_reports_its_listeners(cluster, wire):
