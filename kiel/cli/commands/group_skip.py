@@ -147,8 +147,8 @@ class SkipCommand:
             return "group %s is stopped, and will resume after %s" % (self._group, self._name)
         if self._token is None:
             text = "no member of group %s reports a failure for %s, so nothing was skipped. %s. "
-            text += "If the log names this record, check that the members have %s"
-            raise UsageError(text % (self._group, self._name, reason, acl))
+            text += "If a member's log names this record, follow the advice in its latest line"
+            raise UsageError(text % (self._group, self._name, reason))
         text = "group %s has not reported the skip of %s in time (api_timeout_ms). %s. "
         text += "The handler may still be running, or may have succeeded; check the member's log"
         raise DeadlineError(text % (self._group, self._name, reason))

@@ -16,7 +16,7 @@ from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
 from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
-lazy from kiel.consuming.consumer_interface import GroupMember
+lazy from kiel.consuming.consumer_interface import Consumer
 lazy from kiel.protocol.schema import Request
 lazy from kiel.type_aliases import TP
 
@@ -44,7 +44,7 @@ _COORDINATOR_ERRORS = frozenset(
 class SkipChannel:
     """Each call makes one attempt."""
 
-    def __init__(self, client: GroupMember, group: str) -> None:
+    def __init__(self, client: Consumer, group: str) -> None:
         self._client = client
         self._group_id = group + GROUP_SUFFIX
         self._coordinator: int | None = None

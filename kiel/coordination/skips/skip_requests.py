@@ -15,10 +15,12 @@ from typing import Any
 from tornado import gen
 
 from kiel import clock, escaping
-from kiel.coordination.skips.skip_channel import CONFIRMED, READY, REQUESTED, SKIPPED, SkipChannel
+from kiel.coordination.skips.skip_channel import CONFIRMED, GROUP_SUFFIX, READY, REQUESTED, SKIPPED, SkipChannel
 from kiel.exc import AuthorizationError, KielError
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.consuming.assignment import Assignment
+lazy from kiel.consuming.consumer_interface import Consumer
 lazy from kiel.consuming.partition import PartitionReader
-lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
@@ -33,9 +35,23 @@ _Failure = collections.namedtuple("_Failure", "since token source is_failing ski
 
 
 class SkipRequests:
-    def __init__(self, group: GroupContext) -> None:
+    """:param is_owner: returns whether the member may commit a partition now"""
+
+    def __init__(
+        self,
+        group: str,
+        client: Consumer,
+        tasks: BackgroundTasks,
+        assignment: Assignment,
+        is_owner: Callable[[TP], bool],
+    ) -> None:
         self._group = group
-        self._channel = SkipChannel(group.client, group.name)
+        self._client = client
+        self._tasks = tasks
+        self._assignment = assignment
+        self._is_owner = is_owner
+        self._channel = SkipChannel(client, group)
+        self._is_denied = False  # whether the brokers denied the latest poll
         self._failures: dict[tuple[TP, int], _Failure] = {}
         self._confirmed: set[str] = set()  # the tokens of the latest poll
         self._replies: dict[TP, tuple[int, str]] = {}  # not stored yet
@@ -43,10 +59,13 @@ class SkipRequests:
 
     def advice(self, tp: TP, offset: int) -> str:
         """Return the sentence with the command, for the log line of a failing record."""
-        words = [shlex_quote(self._group.name), "%s:%d=%d" % (tp[0], tp[1], offset)]
-        if self._group.name.startswith("-") or tp[0].startswith("-"):
+        words = [shlex_quote(self._group), "%s:%d=%d" % (tp[0], tp[1], offset)]
+        if self._group.startswith("-") or tp[0].startswith("-"):
             words.insert(0, "--")
-        return ". To skip only this record, run `kiel groups skip %s`" % " ".join(words)
+        text = ". To skip only this record, run `kiel groups skip %s`" % " ".join(words)
+        if self._is_denied:
+            text += " after granting this member the Read permission on group %s" % (self._group + GROUP_SUFFIX)
+        return text
 
     def failed(
         self, tp: TP, offset: int, is_failing: Callable[[], bool], skip: Callable[[], bool], source: TP | None = None
@@ -66,11 +85,11 @@ class SkipRequests:
             self._skip(tp, offset)
         if not self._is_polling:
             self._is_polling = True
-            self._group.tasks.spawn(self._run())
+            self._tasks.spawn(self._run())
 
     def seek_past(self, reader: PartitionReader, offset: int) -> Callable[[], bool]:
         """Return the `skip` function for a reader's next record."""
-        assignment = self._group.assignment
+        assignment = self._assignment
         tp = reader.topic, reader.partition
         failed_at = reader.progress.moves, reader.position
 
@@ -93,17 +112,17 @@ class SkipRequests:
         seconds = POLL_SECONDS
         try:
             while self._failures or self._replies:
-                yield self._group.tasks.sleep_unless_closing(seconds)
-                if self._group.client.closing:
+                yield self._tasks.sleep_unless_closing(seconds)
+                if self._client.closing:
                     return
-                seconds = POLL_SECONDS
                 try:
                     yield self._poll()
+                    self._is_denied = False
                 except KielError as error:
-                    log.debug("group %s: cannot check for skip requests: %s", self._group.name, error)
+                    log.debug("group %s: cannot check for skip requests: %s", self._group, error)
                     self._confirmed = set()
-                    if isinstance(error, AuthorizationError):
-                        seconds = DENIED_POLL_SECONDS
+                    self._is_denied = isinstance(error, AuthorizationError)
+                seconds = DENIED_POLL_SECONDS if self._is_denied else POLL_SECONDS
         finally:
             self._is_polling = False
             self._channel.disconnect()
@@ -130,9 +149,7 @@ class SkipRequests:
             self._replies.setdefault(tp, replies[tp])
 
     def _may_skip(self, failure: _Failure) -> bool:
-        ownership = self._group.ownership
-        is_owned = failure.source in ownership.tps and failure.source not in ownership.withheld
-        return is_owned and self._group.member.is_session_valid(clock.now()) and failure.is_failing()
+        return self._is_owner(failure.source) and failure.is_failing()
 
     def _skip(self, tp: TP, offset: int) -> None:
         failure = self._failures[tp, offset]
@@ -141,7 +158,7 @@ class SkipRequests:
         del self._failures[tp, offset]
         self._confirmed.discard(failure.token)
         self._replies[tp] = offset, SKIPPED + failure.token
-        self._group.client.skipped[tp[0]] += 1
-        self._group.assignment.fetcher.holds.skipped[tp[0]] += 1
+        self._client.skipped[tp[0]] += 1
+        self._assignment.fetcher.holds.skipped[tp[0]] += 1
         text = "group %s: skipped %s[%d] at offset %d, as requested with `kiel groups skip`"
-        log.warning(text, self._group.name, tp[0], tp[1], offset)
+        log.warning(text, self._group, tp[0], tp[1], offset)
