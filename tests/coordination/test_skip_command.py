@@ -10,7 +10,8 @@ import pytest
 import kiel
 from kiel.cli.commands.group_skip import RequestStore, SkipCommand
 from kiel.processing import commit_metadata
-from tests.support.clients import member_of
+from tests.support.clients import connected, member_of
+from tests.support.own_group import OwnOffsetsConsumer
 from tests.support.waiting import until
 
 
@@ -115,6 +116,52 @@ def test_error_names_the_missing_acl(cluster):
                 await skip(cluster, 2)
 
     asyncio.run(main())
+
+
+def test_acl_is_not_blamed_unless_it_was_denied(cluster):
+    async def main():
+        async with stuck_member(cluster):
+            with pytest.raises(kiel.UsageError, match="no member of group g reports a failure") as raised:
+                await skip(cluster, 3)
+        assert "permission" not in str(raised.value)
+
+    asyncio.run(main())
+
+
+def test_denied_member_logs_the_missing_acl(cluster, caplog):
+    advice = "after granting this member the Read permission on group g.kiel-skip"
+
+    async def main():
+        async with stuck_member(cluster):
+            assert advice not in caplog.text
+            cluster.push_errors("offset_fetch", ["GROUP_AUTHORIZATION_FAILED"] * 100)
+            await until(lambda: advice in caplog.text, 120)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("has_loop", [False, True])
+def test_subclass_with_its_own_offset_requests_skips_the_record(cluster, has_loop, caplog):
+    values = []
+
+    async def consume(consumer):
+        with contextlib.suppress(kiel.ClosedError):
+            while True:
+                values.extend(await consumer.consume("t"))
+
+    async def main():
+        consumer = await connected(OwnOffsetsConsumer(cluster.brokers, "g"))
+        consumer.assigned = {"t": [0]}
+        loop = kiel.consume_until_closed(consumer, "t", values.append) if has_loop else consume(consumer)
+        loop = asyncio.ensure_future(loop)
+        await until(lambda: "run `kiel groups skip g t:0=2`" in caplog.text)
+        assert "has skipped" in await skip(cluster, 2)
+        await until(lambda: committed(cluster), accept=lambda found: found.offset == 5)
+        await consumer.close()
+        await loop
+
+    asyncio.run(main())
+    assert values == [0, 1, 3, 4]
 
 
 def test_record_that_changed_during_the_prompt_is_not_skipped(cluster):

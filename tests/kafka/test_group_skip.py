@@ -107,7 +107,7 @@ def test_skip_needs_only_read_permission_and_survives_a_rebalance(version, group
             if group == "managed":
                 status, _, err = skip(group, 2)
                 assert status == 1 and "Read permission on group managed.kiel-skip" in err
-                assert "kiel-skip" not in read(group + ".log")
+                assert all(command in line for line in read(group + ".log").splitlines() if "kiel-skip" in line)
                 acls(
                     "--add",
                     "--allow-principal",

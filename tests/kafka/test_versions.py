@@ -339,7 +339,7 @@ def test_original_offset_requests_share_a_store(kafka):
         values = []
         while not values:
             values = yield consumer.consume("original", max_records=1)
-        yield consumer.close()
+        yield consumer.close(acknowledge=True)
         assert values == expected
     versions = {(3,): (1, 1), (4,): (2, 1)}.get(kafka.number[:1], (0, 0))
     assert consumer.versions >= set(zip(("offset_commit", "offset_fetch"), versions))

@@ -10,7 +10,7 @@ from tests.support.zookeeper import LONG_SESSION_MS
 
 
 class OwnOffsetsConsumer(BaseConsumer):
-    """Commits each batch before returning it. A test assigns ``assigned``.
+    """Commits ``offsets`` before it returns a batch. A test assigns ``assigned``.
 
     Like the programs that it stands for, it looks the coordinator up once, and expects every request to be answered.
     """

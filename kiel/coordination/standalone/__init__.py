@@ -1,1 +1,1 @@
-"""The assignment of a SingleConsumer, which has no group: its subscribed topics and its `partitions`."""
+"""Assignments outside kiel's groups: a SingleConsumer's topics and `partitions`, and a subclass's own group."""

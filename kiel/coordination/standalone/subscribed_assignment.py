@@ -5,8 +5,7 @@ from collections.abc import Callable
 lazy from tornado.concurrent import Future
 
 from kiel import futures
-from kiel.consuming import new_partition_offsets
-from kiel.consuming.standalone_assignment import StandaloneAssignment
+from kiel.consuming.standalone_assignment import StandaloneAssignment, later_start
 from kiel.protocol.list_offsets import LATEST
 lazy from kiel.background_tasks import BackgroundTasks
 lazy from kiel.consuming.assignment import Assignment
@@ -35,8 +34,7 @@ class SubscribedAssignment(StandaloneAssignment):
     def subscribe(self, replace: Callable[[], None], start: Start) -> None:
         """Call `replace` to change the Subscription. The topics that it adds begin at `start`."""
         before = self._start
-        timestamp = self.first_timestamp(start)
-        self._start = start, new_partition_offsets.moment() if timestamp == LATEST else timestamp
+        self._start = start, later_start(self.first_timestamp(start))
         try:
             replace()
         except Exception:

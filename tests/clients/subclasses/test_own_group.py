@@ -51,7 +51,7 @@ def test_restart_resumes_from_the_oldest_versions_store(cluster):
     for expected in [0, 1], [2, 3]:
         consumer = yield own_consumer(cluster)
         assert (yield take(consumer, 2)) == expected
-        yield consumer.close()
+        yield consumer.close(acknowledge=True)
     offered = cluster.api_versions()
     assert consumer.versions == {("offset_commit", offered[8][0]), ("offset_fetch", offered[9][0])}
 
@@ -65,7 +65,7 @@ def test_requests_follow_a_moved_coordinator(cluster, is_down, logbook):
     if is_down:
         cluster.broker_down(1)
     assert (yield take(consumer, 1)) == [1]
-    assert committed(cluster) == {0: 2} and consumer.coordinator_id == 1
+    assert committed(cluster) == {0: 1} and consumer.coordinator_id == 1
     consumer.synced_offsets.clear()
     assert (yield take(consumer, 1)) == [2]
     yield consumer.close()
@@ -105,7 +105,7 @@ def test_result_is_found_after_coordinator_id_changes(cluster):
 
 
 @on_loop()
-def test_close_lets_a_committed_batch_be_returned(cluster):
+def test_close_waits_for_a_commit_in_flight(cluster):
     consumer = yield own_consumer(cluster)
     yield take(consumer, 1)
     cluster.push_errors("offset_commit", ["NOT_COORDINATOR"])
@@ -114,7 +114,7 @@ def test_close_lets_a_committed_batch_be_returned(cluster):
     consuming = consumer.consume("t", max_records=1)
     yield until(lambda: len(cluster.requests("offset_commit")) == 1)
     yield consumer.close()
-    assert (yield consuming) == [1] and committed(cluster) == {0: 2}
+    assert (yield consuming) == [1] and committed(cluster) == {0: 1}
 
 
 @on_loop()
@@ -131,7 +131,7 @@ def test_close_ends_a_commit_that_never_succeeds(cluster):
 def test_unknown_position_is_not_committed(cluster):
     other = yield own_consumer(cluster, [1])
     yield take(other, 3)
-    yield other.close()
+    yield other.close(acknowledge=True)
     consumer = yield own_consumer(cluster)
     yield take(consumer, 1)
     consumer.assigned = {"t": [0, 1]}
@@ -148,8 +148,8 @@ def test_unsynced_topic_resumes_from_another_members_commit(cluster, method):
     clear = consumer.synced_offsets.clear
     yield take(consumer, 1)
     other = yield own_consumer(cluster)
-    assert (yield take(other, 2)) == [1, 2]
-    yield other.close()
+    assert (yield take(other, 3)) == [0, 1, 2]
+    yield other.close(acknowledge=True)
     if method == "clear":
         clear()
     else:
@@ -258,6 +258,7 @@ def test_offset_fetch_response_has_topics_in_every_version(cluster, version):
 
     consumer = yield own_consumer(cluster)
     yield take(consumer, 2)
+    yield consumer.commit_offsets("t")
     cluster.set_api_versions("offset_fetch", version, version)
     reader = yield connected(Reader(cluster.brokers))
     topic = offset_fetch.TopicRequest("t", [0])
