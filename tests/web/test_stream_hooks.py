@@ -353,9 +353,31 @@ def test_slow_open_is_logged(streaming, logbook, caplog, monkeypatch, transport)
     logbook.expect("Handler.open() has not returned")
 
 
-def test_override_of_write_message_is_reported_for_server_sent_events(streaming, logbook):
+def censoring(inherited):
+    return lambda self, message, binary=False: inherited(self, message.replace('["1"]', '["censored"]'), binary)
+
+
+@pytest.mark.parametrize("position", POSITIONS)
+def test_write_message_filter_applies_to_websockets_and_refuses_server_sent_events(streaming, logbook, position):
     async def scenario(stream):
-        assert await received(Site(stream, write_message=lambda self, message: None), Page) == ["1"]
+        site = Site(stream, handler_with(position, "write_message", censoring))
+        assert await received(site, WebSocketPage) == ["censored"]
+        page = Page(site)
+        await until(lambda: page.code)
+        assert (page.code, page.data) == (403, [])
 
     streaming(scenario)
-    logbook.expect("write_message() is not called for server-sent events")
+    logbook.expect("Feed refuses server-sent events")
+
+
+def test_write_message_filter_that_open_installs_refuses_server_sent_events(streaming, logbook):
+    def install(handler):
+        handler.write_message = lambda message, binary=False: None
+
+    async def scenario(stream):
+        page = Page(Site(stream, open=install))
+        await until(lambda: page.code)
+        assert page.code == 403
+
+    streaming(scenario)
+    logbook.expect("Handler refuses server-sent events")
