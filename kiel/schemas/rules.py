@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 from kiel import escaping
 from kiel.exc import SchemaError
 from kiel.log_once import LogOnce
+from kiel.schemas.lookup_cache import NotRegistered
 
 log = escaping.logger(__name__)
 
@@ -32,6 +33,19 @@ def enabled_rules(*responses: dict[str, Any]) -> tuple[Rule, ...]:
     groups = [each.get(name) or () for each in rule_sets for name in ("domainRules", "encodingRules", "migrationRules")]
     enabled = [each for group in groups for each in group if not each.get("disabled")]
     return tuple(dict.fromkeys(Rule(str(each.get("name")), str(each.get("type")).upper()) for each in enabled))
+
+
+class UnreadableRules(NotRegistered):
+    """The registry does not show a subject. It may deny access, report a denial as "not found", or lag."""
+
+    def __init__(self, subject: str, url: str) -> None:
+        super().__init__(
+            f"cannot check subject {subject} for encryption rules, because the registry at {url} does not show its "
+            f"schemas. Grant the permission to read the subject, or set {_OPT_OUT} to write the data in clear text"
+        )
+
+    def refusal(self, what: str) -> SchemaError:
+        return SchemaError(str(self))
 
 
 class RulePolicy:

@@ -113,12 +113,30 @@ async def test_encrypted_payload_is_not_a_bad_record(kiel_registry, registry, ru
     logbook.expect("encrypted payloads cannot be read")
 
 
+@pytest.mark.parametrize("status", [403, 404, 405])
+@pytest.mark.parametrize("hidden", [["/versions/latest"], ["/schemas/ids/"], ["/versions/latest", "/schemas/ids/"]])
 @async_test
-async def test_producer_without_read_permission_warns(kiel_registry, registry, logbook):
+async def test_unreadable_rules_fail_the_record(kiel_registry, registry, monkeypatch, status, hidden):
+    def prepare(self):
+        if any(each in self.request.path for each in hidden):
+            self.set_status(status)
+            self.finish({"error_code": status * 100 + 1, "message": "no"})
+
+    monkeypatch.setattr(server.RegistryHandler, "prepare", prepare)
+    monkeypatch.setattr("kiel.schemas.registry.RULES_SECONDS", 0.02)
+    kiel_registry.register("orders-value", CUSTOMER)
+    kiel_registry.register("orders-value", dict(CUSTOMER, doc="version 2"))
+    with pytest.raises(kiel.SchemaError, match="cannot check subject orders-value.*Grant.*ignore_rules=True"):
+        await encode(Avro(registry, CUSTOMER), VALUE)
+    assert await encode(Avro(registry, CUSTOMER, ignore_rules=True), VALUE) == framed(1, b"\x06123")
+
+
+@async_test
+async def test_producer_waits_for_a_replica_that_lacks_the_new_subject(kiel_registry, registry, monkeypatch):
+    monkeypatch.setattr("kiel.schemas.registry.RULES_SECONDS", 600)
     await encode(Avro(registry, CUSTOMER, ignore_rules=True), VALUE)
-    kiel_registry.push_errors([403, 403])
+    kiel_registry.push_errors([404, 404])
     assert await encode(Avro(registry, CUSTOMER), VALUE) == framed(1, b"\x06123")
-    logbook.expect("cannot check subject orders-value for encryption rules")
 
 
 @async_test
