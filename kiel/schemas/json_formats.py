@@ -40,7 +40,8 @@ _encode_any = json.JSONEncoder(separators=(",", ":"), allow_nan=False, default=m
 class Json[T](Format[T]):
     """Plain JSON, without a registry or a prefix.
 
-    :param model: a pydantic 2 model, a msgspec Struct or a dataclass. It validates values in both directions
+    :param model: a pydantic 2 model, a msgspec Struct, a dataclass or a TypedDict. It validates values in both
+        directions
     """
 
     _model: model_adapters.ModelAdapter

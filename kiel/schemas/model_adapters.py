@@ -1,12 +1,10 @@
-"""Converts between plain values and the application's classes: pydantic models, msgspec Structs and dataclasses."""
+"""Converts between plain values and the application's models, with pydantic or msgspec."""
 
 import base64
-import dataclasses
 import datetime
 import decimal
 import enum
 import json
-import typing
 import uuid
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -15,7 +13,8 @@ lazy import msgspec
 
 from kiel import settings
 from kiel.exc import ConfigurationError
-from kiel.schemas.model_introspection import Hint, annotations_of, layout_of, serialized
+from kiel.schemas.model_hints import Hint, is_model_class, is_typed_dict, types_in
+from kiel.schemas.model_introspection import layout_of, serialized
 from kiel.schemas.pydantic_adapter import PydanticAdapter
 
 MAX_ERROR_CHARACTERS = 500
@@ -83,15 +82,17 @@ class ModelAdapter:
 
     def __init__(self, model: Any, uses_pydantic: bool = False) -> None:
         self.name = getattr(model, "__name__", None) or str(model)
-        self.classes: list[type] = []
         self._type = model
         self._uses_pydantic = uses_pydantic
-        self._collect(model)
-        self.hint = Hint(model)
-        if not self.classes:
-            given = model.__name__ if isinstance(model, type) else settings.describe(model)
-            raise ConfigurationError(f"model must be a pydantic 2 model, a msgspec Struct or a dataclass, not {given}")
         try:
+            self._types = types_in(model)
+            self.classes: list[type] = list(filter(is_model_class, self._types))
+            self.hint = Hint(model)
+            if not (self.classes or any(map(is_typed_dict, self._types))):
+                given = model.__name__ if isinstance(model, type) else settings.describe(model)
+                raise ConfigurationError(
+                    f"model must be a pydantic 2 model, a msgspec Struct, a dataclass or a TypedDict, not {given}"
+                )
             if uses_pydantic or any(hasattr(each, "__pydantic_validator__") for each in self.classes):
                 self._use_pydantic()
             else:
@@ -99,20 +100,8 @@ class ModelAdapter:
         except (TypeError, NameError, RuntimeError) as error:
             raise ConfigurationError(f"cannot use {self.name} as a model: {error}") from error
 
-    def _collect(self, kind: Any) -> None:
-        nested = list(typing.get_args(kind))
-        kind = typing.get_origin(kind) or kind
-        if isinstance(kind, type) and kind not in self.classes and layout_of(kind) is not None:
-            self.classes.append(kind)
-            try:
-                nested += annotations_of(kind).values()
-            except (NameError, TypeError) as error:
-                raise ConfigurationError(f"cannot resolve the annotations of {kind.__name__}: {error}") from error
-        for each in nested:
-            self._collect(each)
-
     def _use_pydantic(self) -> None:
-        adapter = PydanticAdapter(self._type, self.classes)
+        adapter = PydanticAdapter(self._type, self._types)
         self._uses_pydantic = True
         self.from_json = adapter.from_json
         self.from_plain = adapter.from_plain
@@ -123,23 +112,29 @@ class ModelAdapter:
     def _use_msgspec(self) -> None:
         try:
             self.from_json = msgspec.json.Decoder(self._type).decode
-        except TypeError:
-            if not all(map(dataclasses.is_dataclass, self.classes)):
+        except TypeError, RecursionError:
+            if any(issubclass(each, msgspec.Struct) for each in self.classes):
                 raise
-            # msgspec does not support unions of dataclasses.
+            # msgspec supports neither recursive aliases nor unions of dataclasses or TypedDicts.
             return self._use_pydantic()
         self.from_plain = lambda value: msgspec.convert(value, self._type, str_keys=True)
         self.to_json = msgspec.json.Encoder().encode
         self.to_jsonable = msgspec.to_builtins
         self.display = self.to_json
 
-    def part(self, kind: type) -> ModelAdapter:
+    def part(self, kind: Any) -> ModelAdapter:
         """Return the conversions for one of its classes, by the same library."""
         return ModelAdapter(kind, self._uses_pydantic)
 
     def instance(self, value: Any) -> Any:
         """Return an instance unchanged, and validate and convert anything else."""
         return value if type(value) is self._type else self.from_plain(value)
+
+
+def is_plain_mapping(value: Any) -> bool:
+    """Whether it is a Mapping, and no instance of a model class."""
+    kind: type = type(value)
+    return kind is dict or (layout_of(kind) is None and isinstance(value, Mapping))
 
 
 def fields_of(value: Any) -> Mapping[str, Any] | None:

@@ -1,4 +1,4 @@
-"""Inspects the application's model classes: their fields, their annotations and the serialized form of an instance."""
+"""Inspects the application's model classes: their fields, and the serialized form of an instance."""
 
 import collections.abc
 import dataclasses
@@ -6,9 +6,8 @@ import datetime
 import decimal
 import functools
 import itertools
-import typing
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from collections.abc import Iterable, Mapping
+from typing import Any, cast
 
 lazy import msgspec
 
@@ -16,7 +15,7 @@ lazy import msgspec
 # with its source: the object that it was made from, or None if that is unknown. OWN marks a value that needs no source.
 OWN = object()
 
-_CONTAINERS = frozenset([dict, collections.OrderedDict, list, tuple])
+_CONTAINERS = frozenset([dict, frozendict, collections.OrderedDict, list, tuple])
 # Testing for list first, here and in item_sources(), saves 2% of the Avro encoder's instructions.
 _SEQUENCES = list, collections.abc.Sequence
 _PRINTED_TYPES = datetime.date, datetime.time, decimal.Decimal
@@ -46,12 +45,20 @@ class SerializedText(str):
     """A time or a decimal that the application's own serializer has turned into a string."""
 
 
-def _record_name(kind: Any) -> str:
+def record_name(kind: Any) -> str:
     return vars(kind).get("__avro_name__") or kind.__name__
 
 
-def _pydantic_fields(kind: type) -> dict[str, Any] | None:
-    return getattr(kind, "__pydantic_fields__", None)
+def pydantic_fields(kind: Any) -> dict[str, Any]:
+    """Return the fields of a pydantic class. One that names a later class is incomplete until it is rebuilt."""
+    if not getattr(kind, "__pydantic_complete__", True):
+        if dataclasses.is_dataclass(kind):
+            from pydantic.dataclasses import rebuild_dataclass
+
+            rebuild_dataclass(cast(Any, kind), raise_errors=False)
+        else:
+            kind.model_rebuild(raise_errors=False)
+    return getattr(kind, "__pydantic_fields__", {})
 
 
 @functools.lru_cache(maxsize=1024)
@@ -59,17 +66,18 @@ def layout_of(kind: Any) -> Layout | None:
     """Return the Layout of a model class, or None for another class."""
     if hasattr(kind, "__pydantic_decorators__"):
         return _pydantic_layout(kind)
-    if hasattr(kind, "__struct_fields__"):
+    # The base class Struct has only a descriptor.
+    if isinstance(getattr(kind, "__struct_fields__", None), tuple):
         names = kind.__struct_encode_fields__
         tag = kind.__struct_config__.tag_field
         optional = [name for name, default in zip(names[::-1], kind.__struct_defaults__[::-1]) if default is None]
         attributes = dict(zip(names, kind.__struct_fields__))
-        return Layout("msgspec", _record_name(kind), attributes, frozenset([tag] if tag else ()), frozenset(optional))
+        return Layout("msgspec", record_name(kind), attributes, frozenset([tag] if tag else ()), frozenset(optional))
     if dataclasses.is_dataclass(kind):
         fields = dataclasses.fields(kind)
         optional = [each.name for each in fields if each.default is None]
         attributes = {each.name: each.name for each in fields}
-        return Layout("dataclasses", _record_name(kind), attributes, frozenset(), frozenset(optional))
+        return Layout("dataclasses", record_name(kind), attributes, frozenset(), frozenset(optional))
     return None
 
 
@@ -79,7 +87,7 @@ def _applies_to_model_dump(serializer: object) -> bool:
 
 def _pydantic_layout(kind: Any) -> Layout:
     decorators = kind.__pydantic_decorators__
-    fields = {each.serialization_alias or name: (name, each) for name, each in (_pydantic_fields(kind) or {}).items()}
+    fields = {each.serialization_alias or name: (name, each) for name, each in pydantic_fields(kind).items()}
     computed = {each.info.alias or name: name for name, each in decorators.computed_fields.items()}
     serializers = [each.info for each in decorators.field_serializers.values()]
     targets = {name for each in serializers if _applies_to_model_dump(each) for name in each.fields}
@@ -92,7 +100,7 @@ def _pydantic_layout(kind: Any) -> Layout:
     attributes = {**{key: name for key, (name, _) in fields.items()}, **computed}
     return Layout(
         "pydantic",
-        _record_name(kind),
+        record_name(kind),
         attributes,
         frozenset(computed),
         frozenset(optional),
@@ -123,6 +131,17 @@ def serialized(value: Any, source: Any = OWN) -> tuple[Any, Any]:
     return fields, value
 
 
+def with_dicts(value: Any) -> Any:
+    """Return a value in which dicts replace the other Mappings, which not every library accepts."""
+    kind: type = type(value)
+    if kind in (list, tuple):
+        return kind(map(with_dicts, value))
+    # A subclass of dict may carry the name of its union branch.
+    if kind is dict or (isinstance(value, Mapping) and not isinstance(value, dict) and layout_of(kind) is None):
+        return {key: with_dicts(each) for key, each in value.items()}
+    return value
+
+
 def _without_root(source: Any) -> Any:
     kind: Any = type(source)
     return _without_root(source.root) if (layout_of(kind) or _NO_MODEL).is_root else source
@@ -138,7 +157,9 @@ def source_name(source: Any) -> str | None:
     if layout is not None:
         return layout.record_name
     # A consumed record keeps the name of its branch.
-    return getattr(source, "name", "") if isinstance(source, dict) else ""
+    if isinstance(source, dict):
+        return getattr(source, "name", "")
+    return None if isinstance(source, Mapping) else ""
 
 
 def derived_fields(source: Any) -> frozenset[str]:
@@ -185,90 +206,3 @@ def child_of(value: Any, step: Any) -> Any:
         alike = (each for key, each in value.items() if str(key) == str(step))
         return value[step] if step in value else next(alike, None)
     return value[step] if isinstance(value, (list, tuple)) and type(step) is int and step < len(value) else None
-
-
-@functools.lru_cache(maxsize=1024)
-def annotations_of(kind: type) -> dict[str, Any]:
-    """Return the annotations of a model class, under every name that a field has in serialized data."""
-    fields = _pydantic_fields(kind)
-    if fields is None:
-        layout = layout_of(kind)
-        hints = typing.get_type_hints(kind)
-        return {name: hints.get(each, Any) for name, each in layout.attributes.items()} if layout else {}
-    return {
-        key: field.annotation
-        for name, field in fields.items()
-        for key in (name, field.serialization_alias, field.validation_alias)
-        if isinstance(key, str)
-    }
-
-
-class Hint:
-    """What a model accepts in one place. ``options`` are the members of its annotation, apart from None.
-
-    Without options, nothing is known. ``classes`` are the options that are model classes.
-    """
-
-    def __init__(self, *annotations: Any) -> None:
-        self.options: tuple[Any, ...] = tuple(each for annotation in annotations for each in _members(annotation))
-        kinds = [typing.get_origin(each) or each for each in self.options]
-        self.classes: list[Any] = [each for each in kinds if isinstance(each, type) and layout_of(each)]
-        self.accepts_dict = any(each in (Any, object) or _is_mapping(each) for each in kinds)
-
-    def is_only(self, kind: type) -> bool:
-        return bool(self.options) and all(each is kind for each in self.options)
-
-    def classes_named(self, name: str) -> list[type]:
-        """Return the classes for a record: those with its full name, or else those with its short name."""
-        exact = [each for each in self.classes if _record_name(each) == name]
-        return exact or [each for each in self.classes if _record_name(each) == name.rpartition(".")[2]]
-
-    def elements(self, is_map: bool) -> Hint:
-        """Return the Hint for the values of a map or the items of an array."""
-        found: list[Any] = []
-        for option in self.options:
-            origin = typing.get_origin(option)
-            arguments = typing.get_args(option)
-            if isinstance(origin, type) and issubclass(origin, collections.abc.Iterable):
-                if _is_mapping(origin) == is_map:
-                    found += [each for each in arguments[is_map:] if each is not ...]
-        return Hint(*found)
-
-    def is_tagged(self) -> bool:
-        """Whether the library tells the classes apart by a constant field."""
-        if all(hasattr(each, "__struct_fields__") and each.__struct_config__.tag is not None for each in self.classes):
-            return True
-        hints = [annotations_of(each) for each in self.classes]
-        columns = [[each.get(name) for each in hints] for name in hints[0]]
-        literals = [each for each in columns if all(typing.get_origin(one) is typing.Literal for one in each)]
-        return any(len(set(each)) == len(each) for each in literals)
-
-
-def field_hint(kind: type | None, name: str) -> Hint:
-    """Return the Hint for a field of a model class. `kind` is None if the class is unknown."""
-    annotations = {} if kind is None else annotations_of(kind)
-    return Hint(annotations[name]) if name in annotations else Hint()
-
-
-def _is_mapping(kind: object) -> bool:
-    return isinstance(kind, type) and issubclass(kind, collections.abc.Mapping)
-
-
-def _members(annotation: Any) -> Iterator[Any]:
-    name = type(annotation).__name__
-    if typing.get_origin(annotation) is typing.Union:
-        inner = list(typing.get_args(annotation))
-    elif hasattr(annotation, "__metadata__"):  # Annotated
-        inner = [annotation.__origin__]
-    elif hasattr(annotation, "__supertype__"):  # NewType
-        inner = [annotation.__supertype__]
-    elif name == "TypeAliasType":
-        inner = [annotation.__value__]
-    elif is_root_model(annotation):
-        inner = [annotations_of(annotation)["root"]]
-    else:
-        inner = []
-        if annotation is not type(None):
-            yield annotation
-    for each in inner:
-        yield from _members(each)

@@ -9,7 +9,8 @@ from typing import Any
 
 from kiel import libraries
 from kiel.schemas import exact_json
-from kiel.schemas.model_introspection import Hint, annotations_of, child_of, field_hint, is_root_model, layout_of
+from kiel.schemas.model_hints import Hint
+from kiel.schemas.model_introspection import child_of, is_root_model, layout_of, with_dicts
 
 Path = tuple[Any, ...]
 
@@ -17,7 +18,7 @@ _COLLECTIONS = list, tuple, set, frozenset
 
 
 class PydanticAdapter:
-    """The conversions for one type. `classes` are the model classes that it contains."""
+    """The conversions for one type. `classes` are all the classes that it contains."""
 
     def __init__(self, model: Any, classes: list[type]) -> None:
         with libraries.required("pydantic"):
@@ -34,7 +35,7 @@ class PydanticAdapter:
         # round_trip keeps pydantic.Json fields readable, but omits computed fields.
         self._options = {"by_alias": True, "round_trip": not computing, "warnings": "error"}
         self._rejects_computed = any(_config(each).get("extra") in ("forbid", "allow") for each in computing)
-        has_decimals = any("Decimal" in repr(annotations_of(each)) for each in classes)
+        has_decimals = any(map(_is_decimal, classes))
         self.from_json = self._from_json if self._rejects_computed or has_decimals else self._validate_json
         self._is_strict = any(_config(each).get("strict") for each in classes)
         self.from_plain = self._from_plain if self._rejects_computed or self._is_strict else self._validate
@@ -43,10 +44,11 @@ class PydanticAdapter:
         return self._serializer.to_json(value, **self._options)
 
     def _from_plain(self, value: Any) -> Any:
-        value = _prepared(value, self._hint) if self._rejects_computed else value
+        value = _prepared(with_dicts(value), self._hint) if self._rejects_computed else value
         try:
             return self._validate(value)
         except ValueError:  # pydantic's ValidationError
+            value = with_dicts(value)
             if not (self._is_strict and self._is_text(value)):
                 raise
         # Strict mode takes a string for an Enum, or a list for a tuple, only from JSON.
@@ -107,6 +109,10 @@ class PydanticAdapter:
         return True
 
 
+def _is_decimal(kind: object) -> bool:
+    return isinstance(kind, type) and issubclass(kind, decimal.Decimal)
+
+
 def _config(kind: type) -> Mapping[str, Any]:
     return getattr(kind, "model_config", None) or getattr(kind, "__pydantic_config__", {})
 
@@ -119,20 +125,23 @@ def _computed(kind: type) -> frozenset[str]:
 def _prepared(value: Any, hint: Hint) -> Any:
     """Remove computed fields, which are no valid input, and quote decimals, which pydantic would parse as floats."""
     if type(value) is exact_json.ExactNumber:
-        return value.text if decimal.Decimal in hint.options and float not in hint.options else value
+        return value.text if any(map(_is_decimal, hint.options)) and float not in hint.options else value
     if isinstance(value, list):
         items = hint.elements(False)
         return [_prepared(each, items) for each in value]
     if not isinstance(value, dict):
         return value
-    if not hint.classes:
-        items = hint.elements(True)
-        return {key: _prepared(each, items) for key, each in value.items()} if items.options else value
+    # pydantic ignores the arguments of a dataclass's or TypedDict's base, and would deliver the quoted number as is.
+    fields = hint.fields(base_arguments=False)
+    others = Hint(*hint.unnamed_elements(True))
+    if not (fields or hint.classes or others.options):
+        return value
     result = {}
     for key, each in value.items():
-        options = [option for kind in hint.classes for option in field_hint(kind, key).options]
-        if options or not any(key in _computed(kind) for kind in hint.classes):
-            result[key] = _prepared(each, Hint(*options))
+        if key in fields:
+            result[key] = _prepared(each, Hint(*fields[key]))
+        elif not any(key in _computed(kind) for kind in hint.classes):
+            result[key] = _prepared(each, others)
     return result
 
 

@@ -1,6 +1,7 @@
 """Avro values. fastavro encodes and decodes them; this package adds the checks that it omits."""
 
 import json
+from collections.abc import Mapping
 from typing import Any, overload
 
 from kiel import settings
@@ -17,8 +18,8 @@ class Avro[T](RegistryFormat[T]):
 
     :param schema: JSON text or its parsed form; for a consumer, the reader schema. Without it, consumers use each
         record's writer schema, and producers the subject's latest version
-    :param model: a pydantic 2 model, a msgspec Struct or a dataclass. Without it, records are dicts. In a Union of
-        classes, the record's name selects the class
+    :param model: a pydantic 2 model, a msgspec Struct, a dataclass or a TypedDict. Without it, records are dicts. In a
+        union of classes, the record's name selects the class
     :param register: False only looks the schema up, and fails if it is not registered. "latest" writes with the
         subject's latest version
     :param subject: the subject name strategy: "topic", "record" or "topic-record"
@@ -85,7 +86,7 @@ class Avro[T](RegistryFormat[T]):
         self._legacy_bytes = settings.flag("legacy_bytes", legacy_bytes)
         if schema in PRIMITIVES:
             schema = json.dumps(schema)
-        elif isinstance(schema, dict):
+        elif isinstance(schema, Mapping):
             # fastavro.parse_schema() adds these.
             schema = {key: each for key, each in schema.items() if key not in ("__fastavro_parsed", "__named_schemas")}
         super().__init__(registry, json_source("AVRO", schema, references), register, subject, ignore_rules)

@@ -4,12 +4,14 @@ fastavro's own resolution takes the first union branch that a value can be promo
 types. A type that needs no conversion has no function, so it costs nothing.
 """
 
+import collections
 import contextlib
 import datetime
 import fractions
 import functools
 import io
 import itertools
+import operator
 import re
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, NoReturn
@@ -19,7 +21,7 @@ from kiel.schemas.avro import unions, value_checks
 from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, full_name, parse_wrapped, short_name
 from kiel.schemas.avro.unions import NAMED_SCALARS, Branch
 from kiel.schemas.model_adapters import FieldError, ModelAdapter, UnresolvedValue, inside
-from kiel.schemas.model_introspection import Hint, annotations_of, field_hint
+from kiel.schemas.model_hints import Hint, annotations_of
 
 Convert = Callable[[Any], Any]
 
@@ -64,7 +66,7 @@ class SchemaResolver:
         self._model = model
         self._names_branches = names_branches
         self._ambiguous = set() if names_branches else reader.ambiguous_records()
-        self._records: dict[tuple[AvroType, AvroType | None, type | None], Plan] = {}
+        self._records: dict[tuple[AvroType, AvroType | None, tuple[Any, ...]], Plan] = {}
         self._names = (f"t{number}" for number in itertools.count())
 
     def plan(self, written: AvroType, wanted: AvroType | None, hint: Hint, by_name: bool = False) -> Plan:
@@ -75,7 +77,7 @@ class SchemaResolver:
         if written.kind == "union":
             return self._union(written, wanted, hint)
         if wanted is None:
-            return self._resolved(written, None, hint, None)
+            return self._resolved(written, None, hint)
         options = wanted.children if wanted.kind == "union" else [wanted]
         try:
             match = _match(written, options)
@@ -83,13 +85,14 @@ class SchemaResolver:
         except _NoClassError as error:
             unclaimed = [each for each in hint.classes if not any(each in hint.classes_named(o.name) for o in options)]
             refuse = functools.partial(self._refuse, error.args[0], unclaimed)
-            return self._resolved(written, match, Hint(), None).then(refuse)
+            return self._resolved(written, match, Hint()).then(refuse)
         except FieldError as error:
             return Plan(self.plan(written, None, hint).schema, _failure(TypeMismatch, error.args[0]))
-        plan = self._resolved(written, match, hint, kind)
+        models = hint.record_options(kind, match.name) if match.kind == "record" else ()
+        plan = self._resolved(written, match, hint, models)
         others = [each for each in options if each is not match and each.kind != "null"]
         if kind is not None and self._model is not None and len(hint.options) > 1:
-            return plan.then(self._model.part(kind).from_plain)
+            return plan.then(self._model.part(functools.reduce(operator.or_, models)).from_plain)
         if self._names_branches:
             return plan.then(functools.partial(Branch, match.name)) if others and match.kind != "null" else plan
         has_records = any(each.kind == "record" for each in others)
@@ -109,9 +112,9 @@ class SchemaResolver:
             raise SchemaError(f"{reason}, or add a class for it")
         raise FieldError(reason)
 
-    def _resolved(self, written: AvroType, wanted: AvroType | None, hint: Hint, kind: type | None) -> Plan:
+    def _resolved(self, written: AvroType, wanted: AvroType | None, hint: Hint, models: tuple[Any, ...] = ()) -> Plan:
         if written.kind == "record":
-            return self._record(written, wanted, kind)
+            return self._record(written, wanted, models)
         if written.kind in ("array", "map"):
             is_map = written.kind == "map"
             schema, convert = self.plan(written.children[0], wanted and wanted.children[0], hint.elements(is_map))
@@ -191,8 +194,9 @@ class SchemaResolver:
 
         return Plan(wrappers, convert)
 
-    def _record(self, written: AvroType, wanted: AvroType | None, kind: type | None) -> Plan:
-        key = written, wanted, kind
+    def _record(self, written: AvroType, wanted: AvroType | None, models: tuple[Any, ...]) -> Plan:
+        """`models` are the model classes or TypedDicts that declare its fields, with their type arguments."""
+        key = written, wanted, models
         if key in self._records:
             return self._records[key]
         steps: list[tuple[str, Convert]] = []
@@ -217,17 +221,18 @@ class SchemaResolver:
         fields = []
         missing = {field["name"]: (field, child) for field, child in wanted.fields()} if wanted else {}
         renamed = _field_names(written, wanted)
+        hints = collections.defaultdict(Hint, {name: Hint(*each) for name, each in Hint(*models).fields().items()})
         for field, child in written.fields():
             # No Avro name contains a space.
             name = renamed.get(field["name"], " " + field["name"])
             target = missing.pop(name)[1] if name in missing else None
-            schema, step = self.plan(child, target, field_hint(kind, name))
+            schema, step = self.plan(child, target, hints[name])
             fields.append({"name": name, "type": schema})
             if target is None:
                 dropped.append(name)
             elif step is not None:
                 steps.append((name, step))
-        defaults += [(name, self._default(*each, field_hint(kind, name))) for name, each in missing.items()]
+        defaults += [(name, self._default(*each, hints[name])) for name, each in missing.items()]
         plan = Plan(label, convert if wanted and (steps or dropped or defaults) else None)
         self._records[key] = plan
         return plan._replace(schema={"type": "record", "name": label, "fields": fields})

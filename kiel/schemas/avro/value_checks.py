@@ -13,10 +13,10 @@ from kiel.schemas.avro import unions
 from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, has_no_length, parse_wrapped
 from kiel.schemas.avro.unions import INVALID, Branch, Check, Fit, Option, UnionBranches, unexpected
 from kiel.schemas.base_format import Write
-from kiel.schemas.model_adapters import FieldError, ModelAdapter, check_leaves, inside
+from kiel.schemas.model_adapters import FieldError, ModelAdapter, check_leaves, inside, is_plain_mapping
+from kiel.schemas.model_hints import Hint
 from kiel.schemas.model_introspection import (
     OWN,
-    Hint,
     SerializedText,
     derived_fields,
     field_with_source,
@@ -44,7 +44,9 @@ def compile_writer(schema: AvroSchema, model: ModelAdapter | None = None, legacy
     def write_instance(value: Any) -> bytes:
         if type(value) in others:
             raise FieldError(f"expected {schema.root.name}, not {type(value).__name__}")
-        fields, source = serialized(own.instance(value) if type(value) is dict else value)
+        # Validation would drop the name of a consumed record's branch.
+        is_plain = type(value) is not NamedRecord and is_plain_mapping(value)
+        fields, source = serialized(own.instance(value) if is_plain else value)
         return write(fields, source)
 
     return write_instance
@@ -245,7 +247,7 @@ class ValueChecks:
         def check(value: Any, source: Any = OWN) -> dict[str, Any]:
             if not isinstance(value, Mapping):
                 raise unexpected(node, value)
-            is_serialized = source is not OWN and isinstance(value, dict)
+            is_serialized = source is not OWN
             items = {}
             for key, item in value.items():
                 item, item_source = field_with_source(item, key, source) if is_serialized else (item, OWN)
