@@ -8,6 +8,9 @@ class Record(NamedTuple, Generic[_V, _K]):
 
     A consumed record. It can be used like a named tuple.
 
+    For unit tests, every field has a default: ``Record(value=order)`` has the topic "", partition and offset 0, and no
+    timestamp, key or headers.
+
     :ivar topic: the topic name
     :ivar partition: the partition number
     :ivar offset: the offset within the partition
@@ -18,14 +21,14 @@ class Record(NamedTuple, Generic[_V, _K]):
     :ivar headers: a list of (name, value) pairs; a name is a string, and a value is bytes or None
     """
 
-    topic: str
-    partition: int
-    offset: int
-    timestamp: int
-    timestamp_type: str | None
-    key: _K | None
-    value: _V
-    headers: list[tuple[str, bytes | None]]
+    topic: str = ""
+    partition: int = 0
+    offset: int = 0
+    timestamp: int = -1
+    timestamp_type: str | None = "create"
+    key: _K | None = None
+    value: _V = ...
+    headers: list[tuple[str, bytes | None]] = ...
 
 class RecordMetadata(NamedTuple):
     topic: str

@@ -40,6 +40,8 @@ _MOST_INT64 = 2**63 - 1
 # Sums of timestamps up to here have 64 bits. Others lose what is above, as in Java's client.
 _FAR = 2**62
 
+_new_tuple = tuple.__new__
+
 
 class Record(
     collections.namedtuple(
@@ -49,6 +51,9 @@ class Record(
     """Record(topic, partition, offset, timestamp, timestamp_type, key, value, headers)
 
     A consumed record. It can be used like a named tuple.
+
+    For unit tests, every field has a default: ``Record(value=order)`` has the topic "", partition and offset 0, and no
+    timestamp, key or headers.
 
     :ivar topic: the topic name
     :ivar partition: the partition number
@@ -62,6 +67,14 @@ class Record(
 
     __slots__ = ()
     __class_getitem__ = classmethod(generic_classes.subscript)
+
+    def __new__(
+        cls, topic="", partition=0, offset=0, timestamp=NO_TIMESTAMP, timestamp_type="create", key=None, value=None,
+        headers=None,
+    ):  # fmt: skip
+        return _new_tuple(
+            cls, (topic, partition, offset, timestamp, timestamp_type, key, value, [] if headers is None else headers)
+        )
 
 
 class Columns(object):
