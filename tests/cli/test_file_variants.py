@@ -1,6 +1,8 @@
 """A file as editors and shells save it gives the same result as the clean file, or an error that names the cause."""
 
 import gzip
+import os
+import threading
 
 import pytest
 
@@ -120,4 +122,24 @@ def test_input_in_another_encoding_names_the_cause(produce, name):
         status, errors, sent = produce(name, data)
         assert (status, sent) == (1, []) and "--encoding utf-16" in errors and "gzip -dc" in errors
     status, errors, sent = produce(name, text.encode("cp1252"))
-    assert status == 1 and "is not valid utf-8; set --encoding" in errors and sent == values[:1]
+    assert status == 1 and "is not valid utf-8; set --encoding" in errors and sent == []
+
+
+@pytest.mark.embedded
+def test_undecodable_line_of_a_pipe_is_reported_and_skipped(kiel_cluster, kiel_cli, tmp_path):
+    kiel_cluster.create_topic("people", 1)
+    pipe = tmp_path / "people.txt"
+    os.mkfifo(pipe)
+    threading.Thread(target=pipe.write_bytes, args=[b"Ann\nZo\xeb\nBob\n"], daemon=True).start()
+    status, _, errors = kiel_cli(kiel_cluster, "produce", "people", pipe)
+    assert status == 1 and "line 2: byte 0xeb" in errors
+    assert kiel_cluster.values("people", deserializer=bytes) == [b"Ann", b"Bob"]
+
+
+@pytest.mark.embedded
+@pytest.mark.parametrize("produce", ["file"], indirect=True)
+@pytest.mark.parametrize("ending", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("last_line, cause", [(b"Zo\xeb!", "line 301: byte 0xeb after 'Zo'"), (b"\0", "NUL")])
+def test_wrong_encoding_late_in_a_file_sends_nothing(produce, ending, last_line, cause):
+    status, errors, sent = produce("people.txt", ("ë" * 500 + "x" + ending).encode() * 300 + last_line)
+    assert (status, sent) == (1, []) and cause in errors and "Nothing was sent" in errors

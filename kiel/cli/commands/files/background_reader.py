@@ -3,6 +3,7 @@
 import asyncio
 import os
 import select
+import stat
 import threading
 from typing import BinaryIO
 
@@ -76,11 +77,20 @@ class BackgroundReader:
 
     def _run(self) -> None:
         try:
+            if stat.S_ISREG(os.fstat(self._file.fileno()).st_mode):
+                self._check_encoding()
             self._read()
         except OSError as error:
             self._enqueue(UsageError("cannot read %s: %s" % (output.plain(str(self._file.name)), error.strerror)))
         except Exception as error:  # re-raised in __anext__
             self._enqueue(error)
+
+    def _check_encoding(self) -> None:
+        """Decode the whole file first. Otherwise a second run with --encoding would duplicate the valid lines."""
+        # Standard input may be a file that another program has partly read.
+        start = self._file.tell()
+        self._reader.check_encoding(iter(lambda: b"" if self._is_stopped else self._file.read(READ_BYTES), b""))
+        self._file.seek(start)
 
     def _read(self) -> None:
         is_last = False

@@ -2,6 +2,7 @@
 
 import os
 import re
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from kiel.cli.commands import output
@@ -118,6 +119,13 @@ class FormatDetector:
     def kind(self) -> str:
         """A description of the format, for the summary."""
         return "" if self._format is None else self._format.kind
+
+    def check_encoding(self, chunks: Iterable[bytes]) -> None:
+        """Raise UsageError unless the whole input can be decoded. Call it before any record is sent."""
+        try:
+            text_decoder.check_decodable(chunks, self._settings.encoding)
+        except UsageError as error:
+            raise UsageError("%s: %s. Nothing was sent" % (output.plain(self._name), error))
 
     def read(self, data: bytes, is_last: bool) -> Records:
         """Return the records that `data` completes. Raise UsageError if these settings cannot parse the file."""
