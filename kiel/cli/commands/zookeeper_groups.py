@@ -9,7 +9,7 @@ from kiel import Admin, futures
 from kiel.cli import error_rewriting, options
 from kiel.cli.commands import command_runner, output
 from kiel.clients.admin.groups import SHARE, Group, GroupListing
-from kiel.clients.admin.per_resource_results import first_error, is_error
+from kiel.clients.admin.per_resource_results import failures, first_error, is_error
 from kiel.exc import AdminError, ConfigurationError, KielError, UnsupportedVersionError, UsageError, ZooKeeperError
 from kiel.protocol.describe_groups import DescribeGroupsRequest
 from kiel.protocol.join_group import JoinGroupRequest
@@ -18,6 +18,9 @@ from kiel.zookeeper.validation import each_server
 
 # How long an unresponsive ZooKeeper delays a command that can work without it.
 CHECK_TIMEOUT_MS = 3000
+
+# The ``kind`` of a Kafka Streams group that uses KIP-1071.
+STREAMS = "streams"
 
 HINT = "Kafka cannot see the members of a GroupedConsumer group; pass --zookeeper to include them"
 
@@ -60,7 +63,7 @@ async def _member_names(args: argparse.Namespace) -> list[str]:
 
 
 def hint_if_empty(args: argparse.Namespace, groups: Iterable[Group | GroupListing]) -> None:
-    if not args.zookeeper and any(each.state == "Empty" and each.kind != SHARE for each in groups):
+    if not args.zookeeper and any(each.state == "Empty" and each.kind not in (SHARE, STREAMS) for each in groups):
         output.note("hint: an Empty group may be running. %s. Workers with partitions= are never shown" % HINT)
 
 
@@ -82,18 +85,36 @@ def unlisted_warning(args: argparse.Namespace, admin: Admin) -> str | None:
 def with_not_found_hint[A: Admin](
     work: Callable[[argparse.Namespace, A], Awaitable[None]],
 ) -> Callable[[argparse.Namespace, A], Awaitable[None]]:
-    """Wrap an action, so that its error about an unknown group names --zookeeper."""
+    """Wrap an action, so that its error about an unknown group names --zookeeper, or says it is a streams group."""
 
     async def run(args: argparse.Namespace, admin: A) -> None:
         try:
             await work(args, admin)
         except AdminError as error:
-            is_not_found = any(is_error(each, "GROUP_ID_NOT_FOUND") for each in error.results.values())
+            unknown = [name for name, each in error.results.items() if is_error(each, "GROUP_ID_NOT_FOUND")]
+            streams = await _streams_groups(admin, unknown)
+            is_not_found = len(unknown) > len(streams)
             if first_error(error.results, UnsupportedVersionError):
                 # Kafka 0.8.2 has only ZooKeeper groups.
                 is_not_found = not command_runner.supports(admin, DescribeGroupsRequest)
-            if is_not_found and not args.zookeeper:
-                raise KielError("%s. %s" % (str(error).rstrip("."), HINT)) from error
-            raise
+            needs_hint = is_not_found and not args.zookeeper
+            if not (streams or needs_hint):
+                raise
+            text = "group %s is a streams group (KIP-1071), which kiel cannot describe; use kafka-streams-groups.sh"
+            parts = [text % name for name in streams]
+            others = {name: each for name, each in failures(error.results).items() if name not in streams}
+            if others:
+                parts.append(str(AdminError(others) if streams else error).rstrip("."))
+            raise KielError(". ".join([*parts, HINT] if needs_hint else parts)) from error
 
     return run
+
+
+async def _streams_groups(admin: Admin, names: list[str]) -> list[str]:
+    """Return the streams groups among `names`. Kafka lists them, but DescribeGroups reports them as unknown."""
+    try:
+        listed = await admin.list_groups() if names else {}
+    except KielError:
+        # The caller reports the original error.
+        return []
+    return [name for name in names if name in listed and listed[name].kind == STREAMS]
