@@ -3,7 +3,7 @@
 import re
 import ssl
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from tornado import gen, ioloop
@@ -40,7 +40,7 @@ def context(name: str, value: object, password: Callable[[], str] | None = None)
         return value
     if value is True:
         return ssl.create_default_context()
-    if not isinstance(value, dict):
+    if not isinstance(value, Mapping):
         raise ConfigurationError(
             "%s must be True, a dict or an ssl.SSLContext, not a %s" % (name, type(value).__name__)
         )

@@ -1,4 +1,6 @@
 """What an application hands over with a call about its group's offsets, checked before anything is sent."""
+from collections.abc import Mapping
+
 from kiel import settings
 from kiel.exc import ConfigurationError
 
@@ -34,7 +36,7 @@ def metadata(given):
 
 
 def _pairs(name, given):
-    if not isinstance(given, dict):
+    if not isinstance(given, Mapping):
         raise ConfigurationError("%s must be a dict ({topic: {partition: offset}}), not %r" % (name, given))
     return given.items()
 

@@ -2,6 +2,7 @@
 import asyncio
 import json
 import re
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from tornado import gen
@@ -45,7 +46,7 @@ class OAuthBearer(Mechanism):
         if not callable(token_provider):
             raise ConfigurationError("token_provider must be callable, not a %s" % type(token_provider).__name__)
         self._token_provider = token_provider
-        self._extensions = _check_extensions(settings.instance("extensions", extensions, dict) or {})
+        self._extensions = _check_extensions(settings.instance("extensions", extensions, Mapping) or {})
         self._was_accepted = False
 
     def exchange(self, host):

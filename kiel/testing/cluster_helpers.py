@@ -110,7 +110,7 @@ class ClusterHelpers:
         settings.check_topic(name)
         settings.whole("partitions", partitions, 1, 10000)
         settings.whole("replication", replication, 1, len(self.brokers))
-        if not isinstance(configs, (dict, type(None))):
+        if not isinstance(configs, (Mapping, type(None))):
             raise ConfigurationError("configs must be a dict, not %s" % settings.describe(configs))
         overrides = {key: str(value) for key, value in (configs or {}).items()}
         self._call(lambda store: store.create_topic(name, partitions, replication, overrides))

@@ -1,4 +1,6 @@
 """The fixtures ``kiel_cluster``, ``kiel_registry`` and ``kiel_zookeeper``. Installing kiel registers them."""
+from collections.abc import Mapping
+
 import pytest
 
 
@@ -49,7 +51,7 @@ def _broker_configs(request):
     configs = broker_configs.parse_assignments(request.config.getini("kiel_broker_configs"), "kiel_broker_configs")
     for marker in reversed(list(request.node.iter_markers("kiel_cluster"))):
         own = marker.kwargs.get("configs") or {}
-        if not isinstance(own, dict):
+        if not isinstance(own, Mapping):
             return own  # The cluster rejects it.
         if "group_rebalance_delay_ms" in marker.kwargs:
             configs.pop("group.initial.rebalance.delay.ms", None)

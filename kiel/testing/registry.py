@@ -187,7 +187,7 @@ class EmbeddedRegistry:
         :param references: {name: (subject, version)}
         """
         body = {
-            "schema": schema if isinstance(schema, str) else json.dumps(schema),
+            "schema": schema if isinstance(schema, str) else json.dumps(schema, default=dict),
             "schemaType": settings.one_of("schema_type", schema_type, ("AVRO", "JSON", "PROTOBUF")),
             "references": [dict(name=name, subject=to[0], version=to[1]) for name, to in (references or {}).items()],
         }

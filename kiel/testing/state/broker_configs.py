@@ -93,7 +93,7 @@ def parse_static(given: object) -> dict[str, str]:
     """Return the normalized form of a test's `configs` argument, or raise ConfigurationError."""
     if given is None:
         return {}
-    if not isinstance(given, dict):
+    if not isinstance(given, Mapping):
         raise ConfigurationError("configs must be a dict of broker configs by name, not %s" % settings.describe(given))
     try:
         static = _validate(
