@@ -131,12 +131,6 @@ class ModelAdapter:
         return value if type(value) is self._type else self.from_plain(value)
 
 
-def is_plain_mapping(value: Any) -> bool:
-    """Whether it is a Mapping, and no instance of a model class."""
-    kind: type = type(value)
-    return kind is dict or (layout_of(kind) is None and isinstance(value, Mapping))
-
-
 def fields_of(value: Any) -> Mapping[str, Any] | None:
     """Return the fields of a mapping or of a serialized model instance, or None for another value."""
     value, _ = serialized(value)

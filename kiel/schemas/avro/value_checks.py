@@ -13,7 +13,7 @@ from kiel.schemas.avro import unions
 from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, has_no_length, parse_wrapped
 from kiel.schemas.avro.unions import INVALID, Branch, Check, Fit, Option, UnionBranches, unexpected
 from kiel.schemas.base_format import Write
-from kiel.schemas.model_adapters import FieldError, ModelAdapter, check_leaves, inside, is_plain_mapping
+from kiel.schemas.model_adapters import FieldError, ModelAdapter, check_leaves, inside
 from kiel.schemas.model_hints import Hint
 from kiel.schemas.model_introspection import (
     OWN,
@@ -40,12 +40,13 @@ def compile_writer(schema: AvroSchema, model: ModelAdapter | None = None, legacy
     named = model.hint.classes_named(schema.root.name)
     others = [each for each in model.hint.classes if named and each not in named]
     own = model.part(named[0]) if others else model
+    # Validation would drop the name of a consumed record's branch.
+    not_validated = {NamedRecord, *model.classes}
 
     def write_instance(value: Any) -> bytes:
         if type(value) in others:
             raise FieldError(f"expected {schema.root.name}, not {type(value).__name__}")
-        # Validation would drop the name of a consumed record's branch.
-        is_plain = type(value) is not NamedRecord and is_plain_mapping(value)
+        is_plain = type(value) not in not_validated and isinstance(value, Mapping)
         fields, source = serialized(own.instance(value) if is_plain else value)
         return write(fields, source)
 
