@@ -14,7 +14,7 @@ lazy import msgspec
 from kiel import settings
 from kiel.exc import ConfigurationError
 from kiel.schemas.model_hints import Hint, is_model_class, is_typed_dict, types_in
-from kiel.schemas.model_introspection import layout_of, serialized
+from kiel.schemas.model_introspection import serialized
 from kiel.schemas.pydantic_adapter import PydanticAdapter
 
 MAX_ERROR_CHARACTERS = 500
