@@ -33,7 +33,7 @@ class PydanticAdapter:
         self._validate = adapter.validator.validate_python
         computing = [each for each in classes if _computed(each)]
         # round_trip keeps pydantic.Json fields readable, but omits computed fields.
-        self._options = {"by_alias": True, "round_trip": not computing, "warnings": "error"}
+        self._options: dict[str, Any] = {"by_alias": True, "round_trip": not computing, "warnings": "error"}
         self._rejects_computed = any(_config(each).get("extra") in ("forbid", "allow") for each in computing)
         has_decimals = any(map(_is_decimal, classes))
         self.from_json = self._from_json if self._rejects_computed or has_decimals else self._validate_json
