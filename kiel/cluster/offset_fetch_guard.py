@@ -13,11 +13,12 @@ The broker knows no topics yet    every version         Kafka 0.8.2
 In the last case, later brokers return NOT_COORDINATOR, which every reader retries. kiel substitutes that error.
 """
 
+import copy
 from typing import Any
 
 from tornado import gen
 
-from kiel import futures
+from kiel import clock, futures
 from kiel.protocol import errors, releases
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
 lazy from kiel.cluster.cluster import Cluster
@@ -52,8 +53,14 @@ def _send_after_metadata(cluster: Cluster, connection: Connection, request: Requ
     topics = [MetadataRequestTopic(name=topic.name) for group in groups for topic in group.topics or ()]
     lookup = MetadataRequest(topics=topics, allow_auto_topic_creation=False)
     lookup.may_list_all = True
+    lookup.reports_refusals = False
+    # Only both responses together show whether this request was refused.
+    unreported = copy.copy(request)
+    unreported.reports_refusals = False
+    sent_at = clock.now()
     looking_up = futures.keep_quiet(connection.send(lookup, timeout_ms))
-    response = yield connection.send(request, timeout_ms)
+    response = yield connection.send(unreported, timeout_ms)
+    response.request = request
     metadata = yield looking_up
     if any(topic.partitions for topic in metadata.topics):
         connection.has_shown_topics = True
@@ -61,6 +68,7 @@ def _send_after_metadata(cluster: Cluster, connection: Connection, request: Requ
         # A starting Kafka 2.8 lists itself. If the topics were deleted instead, the refresh ends the retries.
         cluster.heal()
         _mark_retriable(response)
+    cluster.refusals.observe(response, sent_at)
     return response
 
 

@@ -26,12 +26,13 @@ class PendingRequest:
     In flight, it outlives its ``deadline`` until the connection has been silent for ``timeout`` seconds.
     """
 
-    __slots__ = ("future", "deadline", "timeout", "request", "version")
+    __slots__ = ("future", "began_at", "deadline", "timeout", "request", "version")
 
     def __init__(
         self, future: Future[Response | None], deadline: float, timeout: float, request: Request, version: int
     ) -> None:
         self.future = future
+        self.began_at = deadline - timeout
         self.deadline = deadline
         self.timeout = timeout
         self.request = request

@@ -110,6 +110,8 @@ class Request(Message):
     answered = True
     # whether old brokers may answer it with correlation id 0
     may_lose_its_id = False
+    # False if the error codes of its response are answers, or if its sender reports them itself
+    reports_refusals = True
     # set in kiel 0.9's offset requests, whose broker and version the client chooses
     routed_version = None  # type: Optional[int]
 

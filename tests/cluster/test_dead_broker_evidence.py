@@ -151,7 +151,7 @@ def test_long_silence_costs_two_small_requests_per_second_and_one_warning(logboo
 
 @pytest.mark.parametrize("cause", ["long poll", "rebalance", "throttling", "blocked loop", "blocked while connecting"])
 @on_loop()
-def test_expected_wait_is_not_silence(cause):
+def test_expected_wait_is_not_silence(cause, logbook):
     with ScriptedCluster(3) as servers:
         cluster, connection = yield connected(servers)
         broker = servers.brokers[0]
@@ -168,6 +168,7 @@ def test_expected_wait_is_not_silence(cause):
             broker.on("heartbeat", [Late(0), Late(7), Late(0.9)])
             yield [connection.send(HeartbeatRequest()), connection.send(HeartbeatRequest())]
             yield connection.send(HeartbeatRequest())
+            logbook.expect("broker 1 is throttling client kiel")
         else:
             waiting = connection.send(HeartbeatRequest()) if cause == "blocked loop" else cluster.connection(1, "new")
             yield gen.moment

@@ -14,7 +14,7 @@ from tests.support.connections import metadata_request
 from tests.support.consuming import gathered
 from tests.support.error_codes import code_of
 from tests.support.loop import on_loop
-from tests.support.scripted import Error, HangUp, Late, Never, ScriptedBroker, ScriptedCluster
+from tests.support.scripted import KAFKA_0_10, Error, HangUp, Late, Never, ScriptedBroker, ScriptedCluster
 from tests.support.secrets import PASSWORD
 from tests.support.waiting import until
 
@@ -66,6 +66,21 @@ def test_consumer_returns_to_its_leader(error, logbook):
         kafka.append("t", 0, batch([b"7"]))
         assert (yield gathered(consumer, "t", 1, seconds=RECONNECT_SECONDS + 1)) == [7]
         logbook.expect(error)
+        yield consumer.close()
+
+
+@on_loop()
+def test_consumer_returns_to_its_leader_during_a_log_check(logbook):
+    with ScriptedCluster(2, KAFKA_0_10) as kafka:
+        kafka.topics = {"t": {0: 2}}
+        kafka.put_messages("t", 0, [b"6"])
+        name = Name(kafka)
+        consumer = yield consumer_of(kafka, deserializer=int, address_map=name)
+        assert (yield gathered(consumer, "t", 1)) == [6]
+        yield name.misroute()
+        kafka.put_messages("t", 0, [b"7"])
+        assert (yield gathered(consumer, "t", 1, seconds=2 * RECONNECT_SECONDS)) == [7]
+        logbook.expect(WARNING)
         yield consumer.close()
 
 

@@ -131,10 +131,11 @@ class ZookeeperOffsets:
         topics = [OffsetFetchRequestTopic(name=name, partition_indexes=each) for name, each in by_topic(tps).items()]
         request = OffsetFetchRequest(group_id=self._group.name, topics=topics)
         request.in_zookeeper = True
+        request.reports_refusals = False
         with (yield self._lock.acquire()):
             for broker_id in self._cluster.by_readiness()[:MAX_BROKERS]:
                 try:
-                    # The client's send() would show a failure to response handlers and health checks.
+                    # The client's send() would show a failure to response handlers.
                     connection = yield self._cluster.connection(broker_id, LANE)
                     response = yield offset_fetch_guard.send(self._cluster, connection, request)
                     offsets = _offsets(response)
