@@ -9,6 +9,8 @@ the first record with a timestamp after the consumer started.
   a recent record, the partition starts at its end, so backfilled topics need "earliest".
 - Without timestamp lookups (before Kafka 0.10.1, or with an older message format), the partition starts at the
   beginning: an application can skip old records but cannot recover lost ones.
+- "latest" never starts after the last stable offset, so an open transaction is delivered whole. A time that the
+  application has given has no such limit: it excludes the older records in and behind that transaction.
 """
 
 import time
@@ -31,9 +33,13 @@ CLOCK_SKEW_MS = 5000
 _NO_TIMESTAMPS = errors.named("UNSUPPORTED_FOR_MESSAGE_FORMAT").code
 
 
-def moment() -> int:
+class LatestSince(int):
+    """The time at which a consumer began with "latest", unlike one that the application has given."""
+
+
+def moment() -> LatestSince:
     """Return the current time as a `since` value for ``begin``, in epoch milliseconds."""
-    return max(0, int(time.time() * 1000) - CLOCK_SKEW_MS)
+    return LatestSince(max(0, int(time.time() * 1000) - CLOCK_SKEW_MS))
 
 
 @gen.coroutine
@@ -46,7 +52,7 @@ def begin(
     ``unpositioned()`` returns the tps that still need a position after the lookup.
     """
     has_failed = False
-    found = yield look_up(client, tps, since)
+    found = yield look_up(client, tps, int(since), is_latest=isinstance(since, LatestSince))
     for tp in sorted(unpositioned().intersection(found)):
         result = found[tp]
         if result == EARLIEST:
@@ -61,16 +67,21 @@ def begin(
 
 
 @gen.coroutine
-def look_up(client: Consumer, tps: Collection[TP], since: int, fallback: int = EARLIEST) -> Any:
+def look_up(client: Consumer, tps: Collection[TP], since: int, fallback: int = EARLIEST, is_latest: bool = True) -> Any:
     """Return {tp: first offset since `since`, else the end offset; EARLIEST if undetermined; or a KielError}.
 
-    If `fallback` is LATEST, an undetermined partition gets its end offset too.
+    If `fallback` is LATEST, an undetermined partition gets its end offset too. Without `is_latest`, `since` is the
+    application's own time.
     """
     # Get the end offsets first, so that records written during the other lookups are not skipped.
-    ends = yield offsets_at(client, tps, LATEST)
+    ends = yield offsets_at(client, tps, LATEST, uncommitted=not is_latest)
     found: dict[TP, int | KielError] = {tp: end for tp, end in ends.items() if isinstance(end, KielError)}
     since_then = yield offsets_at(client, set(ends) - set(found), since)
-    found.update({tp: offset for tp, offset in since_then.items() if offset is not None})
+    for tp, offset in since_then.items():
+        if is_latest and isinstance(offset, int) and ends[tp] is not None:
+            found[tp] = min(offset, ends[tp])
+        elif offset is not None:
+            found[tp] = offset
     # A log without recent records has older ones, unless it is empty or has no timestamps.
     older = yield offsets_at(client, set(ends) - set(found), 0)
     for tp, offset in older.items():
@@ -84,9 +95,9 @@ def look_up(client: Consumer, tps: Collection[TP], since: int, fallback: int = E
 
 
 @gen.coroutine
-def offsets_at(client: Consumer, tps: Collection[TP], timestamp: int) -> Any:
+def offsets_at(client: Consumer, tps: Collection[TP], timestamp: int, uncommitted: bool = False) -> Any:
     """Return {tp: offset; None if there is no match; EARLIEST if timestamps are unsupported; or a KielError}."""
-    results = (yield offsets.ask(client, dict.fromkeys(tps, timestamp)))[0] if tps else {}
+    results = (yield offsets.ask(client, dict.fromkeys(tps, timestamp), uncommitted))[0] if tps else {}
     return {tp: read_offset(result) for tp, result in results.items()}
 
 

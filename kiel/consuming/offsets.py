@@ -32,10 +32,19 @@ def ask(client, wanted, uncommitted=False):
 
     ({(topic, partition): OffsetAndTimestamp, or the KielError}, {broker_id: what its request ended with})
 
-    With `uncommitted`, LATEST is the high watermark whatever the client's isolation level.
+    With `uncommitted`, LATEST is the high watermark whatever the client's isolation level. A timestamp is always
+    looked up as read_uncommitted, because a broker otherwise finds no record behind an open transaction.
     """
     cluster = client.cluster
     read_committed = client._reads_committed and not uncommitted
+    times = {tp: timestamp for tp, timestamp in wanted.items() if timestamp >= 0}
+    if read_committed and times:
+        # A request has one isolation level.
+        found, results = yield ask(client, times, uncommitted=True)
+        others = {tp: timestamp for tp, timestamp in wanted.items() if tp not in times}
+        more, later = (yield ask(client, others)) if others else ({}, {})
+        failures = {broker_id: each for broker_id, each in results.items() if isinstance(each, KielError)}
+        return (found | more, results | later | failures)
     requests = build_requests(wanted, cluster.leader, read_committed, cluster.leader_epoch)
     client.heal_cluster = client.heal_cluster or not requests
     results = yield client.send(requests)

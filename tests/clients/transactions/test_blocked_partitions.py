@@ -7,10 +7,12 @@ import datetime
 import pytest
 
 import kiel
+from kiel.consuming.new_partition_offsets import look_up
 from kiel.consuming.open_transactions import REPORT_AFTER_SECONDS
 from kiel.web import check_health
 from tests.support import ranges
 from tests.support.asyncio_loop import async_test
+from tests.support.consuming import gathered
 from tests.support.ranges import every_consumer, hours, produce_ages, single
 from tests.support.waiting import until
 
@@ -122,3 +124,43 @@ async def test_time_lookups_see_past_an_open_transaction(cluster, connect):
         assert (await consumer.offsets_for_times({"parts": {0: now - hours(2)}}))["parts"][0].offset == 2
         await consumer.seek_to_time("parts", hours(2))
         assert consumer.position("parts", 0) == 2
+
+
+@single
+@pytest.mark.parametrize("is_found_later", [False, True])
+@pytest.mark.parametrize("recent", [[1], []], ids=["match", "no match"])
+@async_test
+async def test_start_time_excludes_older_records_behind_an_open_transaction(cluster, connect, recent, is_found_later):
+    def write(age):
+        cluster.produce("later", age, timestamp=int((now - hours(age)).timestamp() * 1000))
+
+    async def has_position():
+        assert await consumer.consume("later", start=now - hours(2), timeout_ms=100) == []
+        return consumer.allocation.get("later") and consumer.position("later", 0) is not None
+
+    now = datetime.datetime.now(datetime.UTC)
+    async with kiel.Producer(cluster.brokers, transactional_id="id") as producer, await connect() as consumer:
+        if is_found_later:
+            with pytest.raises(kiel.UnknownTopicError):
+                await consumer.consume("later", start=now - hours(2))
+        cluster.create_topic("later", partitions=1)
+        async with producer.transaction() as transaction:
+            await transaction.produce("later", 5, timestamp=now - hours(5))
+            for age in [4, *recent]:
+                write(age)
+            await until(has_position)
+        write(0)
+        assert await gathered(consumer, "later", len(recent) + 1, start=None) == [*recent, 0]
+
+
+@pytest.mark.parametrize("is_latest, expected", [(True, 0), (False, 2)], ids=["latest", "a time"])
+@single
+@async_test
+async def test_only_latest_starts_a_new_partition_before_an_open_transaction(cluster, connect, is_latest, expected):
+    now = datetime.datetime.now(datetime.UTC)
+    async with open_transaction(cluster, timestamp=now - hours(5)), await connect() as consumer:
+        produce_ages(cluster, 0, 4, 1)
+        await consumer.end_offsets("parts")
+        time = int((now - hours(2)).timestamp() * 1000)
+        found = await look_up(consumer, [("parts", 0)], time, is_latest=is_latest)
+        assert found == {("parts", 0): expected}
