@@ -1,7 +1,7 @@
-"""Identifies a partition's log by one of its records, on brokers before Kafka 0.11.
+"""Identifies a partition's log by one of its records, if its topic has no id, as before Kafka 2.8.
 
-Those brokers have neither topic ids nor leader epochs. If a recreated topic or a truncated log grows back to a
-consumer's position, only its records show that it was replaced. ``log_check.py`` compares them.
+If such a topic is recreated and grows back to a consumer's position, only its records show that it was replaced. The
+same holds for a truncated log on brokers without leader epochs. ``log_check.py`` compares the records.
 
 kiel's own commit metadata has the tag `` kiel-record=COMMITTED,OFFSET,CHECKSUM``. It applies only to the committed
 offset in its first field, because a tool may change an offset and keep the metadata.
@@ -20,21 +20,43 @@ KAFKA_0_11_FETCH = 4
 MIN_RECREATE_SECONDS = 0.05
 MAX_RECORDS_PER_SECOND = 1000000
 
+# From Kafka 0.11, a probe downloads a whole batch. Two long polls with default settings take less than this, so a
+# consumer that keeps fetching needs none.
+UNPROBED_SECONDS = 1.5
+
 _TAG = re.compile(r" kiel-record=([0-9]{1,19}),([0-9]{1,18}),([0-9a-f]{8})(?= |\Z)")
 
 # The checksum is the CRC-32 of the key and the value. It omits the timestamp, which a format conversion changes.
 Fingerprint = collections.namedtuple("Fingerprint", ("offset", "checksum"))
 
-# The start of a message, or of the wrapper of compressed ones. A fetch of this size is enough to compare it.
+# The start of a record batch, a message, or the wrapper of compressed messages. `size` excludes the first two fields.
 Header = collections.namedtuple("Header", ("offset", "size", "crc"))
 HEADER = struct.Struct(">qiI")
+# A record batch has its leader epoch and its magic byte before the CRC.
+_BATCH_HEADER = struct.Struct(">qi4xxI")
+_MAGIC_AT = 16
+_BATCH_MAGIC = 2
 
 
 def first_header(span: Any) -> Header | None:
-    """Return the Header of a fetched message set's first message, or None if it has none."""
+    """Return the Header of the first batch or message that was fetched, or None if it has none."""
     if not span or len(span) < HEADER.size:
         return None
-    return Header._make(HEADER.unpack_from(span.data, span.start))
+    layout = _BATCH_HEADER if _starts_with_batch(span) else HEADER
+    return Header._make(layout.unpack_from(span.data, span.start))
+
+
+def _starts_with_batch(span: Any) -> bool:
+    return len(span) >= _BATCH_HEADER.size and bool(span.data[span.start + _MAGIC_AT] == _BATCH_MAGIC)
+
+
+def is_inside_batch(offset: int, span: Any) -> bool:
+    """Whether the records that were fetched at `offset` begin with a record batch that starts before it.
+
+    In an intact log, the next batch starts where the previous one has ended.
+    """
+    header = first_header(span)
+    return header is not None and header.offset < offset and _starts_with_batch(span)
 
 
 def of(columns: Any, index: int) -> Fingerprint:

@@ -2,27 +2,32 @@
 
 A reader is suspect once it is assigned, and after a fetch error or a leader change. It then delivers its buffered
 records, and is not fetched until this check has ended. A missing record proves nothing, because compaction and
-retention delete records too.
+retention delete records too. A log that ends before the record was replaced.
+
+A reader that has caught up without a Fingerprint, such as one at an untagged commit, gets one from a sample: a fetch of
+the record before its position.
 
 A deletion fails no fetch if the topic is recreated and refilled during one long poll, or between two fetches. If there
-was time for that, the reader's next records are accepted only after a probe, which fetches just the Header of an
-earlier message. Recompression changes a Header too, so a failed probe only makes the reader suspect.
+was time for that, the reader's next records are accepted only after a probe, which compares the Header of an earlier
+batch or message. Compaction and recompression change a Header too, so a failed probe only makes the reader suspect.
 """
 
 import collections
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from tornado import gen
 
 from kiel import clock, escaping, futures
 from kiel.constants import MAX_FETCH_BYTES
 from kiel.consuming import fingerprints, offsets, retriable_errors
-from kiel.consuming.fetch_requests import BOUNDED
+from kiel.consuming.fetch_requests import BOUNDED, RESPONSE_BYTES
 from kiel.exc import BrokerConnectionError, KielError
 from kiel.protocol import errors, records
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic, PartitionData
 from kiel.protocol.list_offsets import EARLIEST
+from kiel.protocol.primitives import NO_UUID
+from kiel.protocol.records.batch import LENGTH_FROM
 lazy from kiel.connection import Connection
 lazy from kiel.consuming.fetcher import Fetcher
 lazy from kiel.consuming.fingerprints import Fingerprint, Header
@@ -37,9 +42,20 @@ FETCH_BYTES = 16 * 1024
 
 # The outcomes of a check
 TRUSTED = "trusted"  # The record is the same, or missing.
-DIFFERENT = "different"
+DIFFERENT = "different"  # The record has changed, or lies beyond the end of a log that may contain the position.
 BEYOND_END = "beyond the end"  # The log ends before the position. It could grow back before the next fetch.
 RETRY = "retry"
+
+
+class Reading(NamedTuple):
+    """What a fetch at one offset has found."""
+
+    error_code: int
+    fingerprint: Fingerprint | None
+    header: Header | None
+
+
+_NOTHING = Reading(0, None, None)
 
 
 class ProbeRequest(FetchRequest):
@@ -65,7 +81,13 @@ class LogCheck:
         started_at = clock.now()
         try:
             connection = yield self._client.cluster.connection(self._broker_id)
-            fetched = yield self._fetch(connection, wanted, fingerprints.HEADER.size, ProbeRequest)
+            if connection.version_for(FetchRequest()) < fingerprints.KAFKA_0_11_FETCH:
+                starts = {reader: (header.offset, fingerprints.HEADER.size) for reader, header in wanted.items()}
+                fetched = yield self._fetch(connection, starts, ProbeRequest)
+            else:
+                # A ProbeRequest would make the broker convert its record batches, which it may refuse.
+                batches = {reader: (header.offset, LENGTH_FROM + header.size) for reader, header in wanted.items()}
+                fetched = yield self._fetch(connection, batches)
         except KielError as error:
             log.debug("cannot probe the logs of broker %d: %s", self._broker_id, error)
             for reader in wanted:
@@ -79,6 +101,21 @@ class LogCheck:
             elif not reader.is_suspect:
                 # A suspect reader still needs the check of its last record, because its log may have been truncated.
                 reader.trust_log(started_at, reader.header)
+
+    @gen.coroutine
+    def sample(self, readers: list[PartitionReader]) -> Any:
+        """Give these readers the Fingerprint of the record before their position. Each gets one attempt."""
+        stood = {reader: _standing(reader) for reader in readers}
+        started_at = clock.now()
+        try:
+            read = yield self._read({reader: reader.position - 1 for reader in readers})
+        except KielError as error:
+            # The next ordinary fetch reports the error.
+            log.debug("cannot sample the logs of broker %d: %s", self._broker_id, error)
+            read = {}
+        for reader in self._unchanged(stood):
+            _, fingerprint, header = read.get(reader, _NOTHING)
+            reader.adopt_sample(fingerprint, header, started_at)
 
     @gen.coroutine
     def run(self, readers: list[PartitionReader]) -> Any:
@@ -98,6 +135,9 @@ class LogCheck:
             outcome = outcomes.get(reader, TRUSTED)
             if outcome == TRUSTED:
                 reader.trust_log(started_at, headers.get(reader))
+            elif reader.leader.replica is not None:
+                # A follower may be behind, so its leader decides.
+                self._fetcher.leave_replicas([reader])
             elif outcome == RETRY:
                 self._fetcher.put_off(reader)
                 self._fetcher.heal()
@@ -113,35 +153,48 @@ class LogCheck:
     @gen.coroutine
     def _compare(self, readers: list[PartitionReader]) -> Any:
         """Return {reader: outcome} and {reader: Header} for those that the broker was asked about."""
-        known = {reader: reader.fingerprint for reader in readers}
+        known = {reader: reader.fingerprint for reader in readers if reader.topic_id == NO_UUID}
         wanted = {reader: fingerprint for reader, fingerprint in known.items() if fingerprint is not None}
         outcomes: dict[PartitionReader, str] = {}
-        headers: dict[PartitionReader, Header | None] = {}
-        if not wanted:
-            return (outcomes, headers)
-        connection = yield self._client.cluster.connection(self._broker_id)
-        if connection.version_for(FetchRequest()) >= fingerprints.KAFKA_0_11_FETCH:
-            return (outcomes, headers)
-        fetched = yield self._fetch(connection, wanted, FETCH_BYTES)
         out_of_range = {}
+        read = yield self._read({reader: fingerprint.offset for reader, fingerprint in wanted.items()})
         for reader, fingerprint in wanted.items():
-            data = fetched[reader]
-            size = _size_needed(data)
-            if size is not None:
-                data = (yield self._fetch(connection, {reader: fingerprint}, size))[reader]
-            headers[reader] = fingerprints.first_header(data.records)
+            code, found, _ = read[reader]
             # The ordinary fetch reports any other error, and the reader is then suspect again.
-            reaction = errors.lookup(data.error_code).reaction
-            if not data.error_code:
-                steps = _search(fingerprint, data.records, self._client.max_decompressed_bytes)
-                outcomes[reader] = yield futures.in_slices(steps)
+            reaction = errors.lookup(code).reaction
+            if found is not None:
+                outcomes[reader] = TRUSTED if found == fingerprint else DIFFERENT
             elif reaction == errors.REFRESH_METADATA:
                 outcomes[reader] = RETRY
-            elif reaction == errors.RESET_OFFSET and fingerprint.offset < (reader.position or 0):
+            elif reaction == errors.RESET_OFFSET:
                 out_of_range[reader] = fingerprint
+        # A fetch at the end of a log succeeds. Only the next offset shows that the log lacks this one.
+        empty = [reader for reader in wanted if read[reader] == _NOTHING and _is_ahead(reader, wanted[reader])]
+        following = yield self._read({reader: wanted[reader].offset + 1 for reader in empty})
+        for reader in empty:
+            if errors.lookup(following[reader].error_code).reaction == errors.RESET_OFFSET:
+                out_of_range[reader] = wanted[reader]
         if out_of_range:
             outcomes.update((yield self._compare_with_log_starts(out_of_range)))
-        return (outcomes, headers)
+        return (outcomes, {reader: each.header for reader, each in read.items()})
+
+    @gen.coroutine
+    def _read(self, wanted: Mapping[PartitionReader, int]) -> Any:
+        """Return {reader: Reading} of the records at these offsets."""
+        read: dict[PartitionReader, Reading] = {}
+        if not wanted:
+            return read
+        connection = yield self._client.cluster.connection(self._broker_id)
+        fetched = yield self._fetch(connection, {reader: (offset, FETCH_BYTES) for reader, offset in wanted.items()})
+        for reader, offset in wanted.items():
+            data = fetched[reader]
+            size = _size_needed(data, offset)
+            if size is not None:
+                data = (yield self._fetch(connection, {reader: (offset, size)}))[reader]
+            steps = _search(offset, None if data.error_code else data.records, self._client.max_decompressed_bytes)
+            found = yield futures.in_slices(steps)
+            read[reader] = Reading(data.error_code, found, fingerprints.first_header(data.records))
+        return read
 
     @gen.coroutine
     def _compare_with_log_starts(self, out_of_range: dict[PartitionReader, Fingerprint]) -> Any:
@@ -153,28 +206,32 @@ class LogCheck:
             start = starts[tps[reader]]
             if isinstance(start, KielError):
                 outcomes[reader] = RETRY if retriable_errors.passes(start) else TRUSTED
+            elif fingerprint.offset < start.offset:
+                outcomes[reader] = TRUSTED
             else:
-                outcomes[reader] = TRUSTED if fingerprint.offset < start.offset else BEYOND_END
+                outcomes[reader] = DIFFERENT if _is_ahead(reader, fingerprint) else BEYOND_END
         return outcomes
 
     @gen.coroutine
     def _fetch(
         self,
         connection: Connection,
-        wanted: Mapping[PartitionReader, Fingerprint | Header],
-        size: int,
+        wanted: Mapping[PartitionReader, tuple[int, int]],
         request_class: type[FetchRequest] = FetchRequest,
     ) -> Any:
-        """Return {reader: PartitionData} from the offsets of these Fingerprints or Headers."""
+        """Return {reader: PartitionData}, given {reader: (offset, fetch size)}. This sees open transactions too."""
         by_topic = collections.defaultdict(list)
-        for reader, fingerprint in wanted.items():
-            offset = fingerprint.offset
+        for reader, (offset, size) in wanted.items():
             asked = FetchPartition(partition=reader.partition, fetch_offset=offset, partition_max_bytes=size)
             by_topic[reader.topic].append(asked)
         topics = [FetchTopic(topic=topic, partitions=partitions) for topic, partitions in by_topic.items()]
+        request = request_class(max_wait_ms=0, min_bytes=0, max_bytes=2 * RESPONSE_BYTES, topics=topics)
         # A link that is fast enough for an ordinary fetch must be fast enough for this one.
         timeout_ms = self._client.max_wait_time + self._client.request_timeout_ms
-        response = yield connection.send(request_class(max_wait_ms=0, min_bytes=0, topics=topics), timeout_ms)
+        response = yield connection.send(request, timeout_ms)
+        if response.throttle_time_ms and not response.responses:
+            # From Kafka 2.0, a throttled fetch is empty. The connection holds this one for the throttle time.
+            response = yield connection.send(request, timeout_ms + response.throttle_time_ms)
         found = {(topic.topic, each.partition_index): each for topic in response.responses for each in topic.partitions}
         omitted = PartitionData(error_code=offsets.LEADER_NOT_AVAILABLE)
         return {reader: found.get((reader.topic, reader.partition), omitted) for reader in wanted}
@@ -185,27 +242,32 @@ def _standing(reader: PartitionReader) -> tuple[Any, ...]:
     return reader.progress.moves, reader.buffer.fetch_offset, reader.leader.loop
 
 
-def _size_needed(data: PartitionData) -> int | None:
+def _is_ahead(reader: PartitionReader, fingerprint: Fingerprint) -> bool:
+    """Whether the record is yet to be delivered again, so that a fetch at the position can succeed without it."""
+    return fingerprint.offset >= (reader.position or 0)
+
+
+def _size_needed(data: PartitionData, offset: int) -> int | None:
     """Return the size of a second fetch for this partition alone, or None if that would not return more."""
     if data.error_code:
         return None
     if not data.records:
         # From Kafka 0.10.1, only a request's first partition gets a batch that exceeds the fetch size (KIP-74).
-        return FETCH_BYTES
+        return FETCH_BYTES if offset < data.high_watermark else None
     size: int = records.first_size(data.records) or 0
     return size if len(data.records) < size <= MAX_FETCH_BYTES else None
 
 
-def _search(fingerprint: Fingerprint, span: Any, max_decompressed_bytes: int) -> Iterator[str | None]:
-    """Look for the record in short steps. The result is TRUSTED or DIFFERENT."""
+def _search(offset: int, span: Any, max_decompressed_bytes: int) -> Iterator[Fingerprint | None]:
+    """Look for the record at `offset` in short steps. The result is its Fingerprint, or None if it is missing."""
     try:
         for batch in records.batches(span):
             for columns in batch.columns(max_decompressed_bytes=max_decompressed_bytes):
-                if columns is not None and columns.find(fingerprint.offset) < columns.count:
-                    found = fingerprints.of(columns, columns.find(fingerprint.offset))
-                    yield DIFFERENT if found.offset == fingerprint.offset and found != fingerprint else TRUSTED
+                if columns is not None and columns.find(offset) < columns.count:
+                    found = fingerprints.of(columns, columns.find(offset))
+                    yield found if found.offset == offset else None
                     return
                 yield None
     except KielError as error:
-        log.debug("cannot read the record at offset %d again: %s", fingerprint.offset, error)
-    yield TRUSTED
+        log.debug("cannot read the record at offset %d again: %s", offset, error)
+    yield None

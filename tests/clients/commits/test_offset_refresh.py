@@ -65,7 +65,8 @@ def test_member_recommits_idle_offsets_before_kafka_2_1():
         second = cluster.seen("offset_commit")[-1]
         assert second.time - first.time > 0.45 and committed(cluster) == {0: 3, 1: 2}
         assert {metadata for _, metadata in cluster.group("g").offsets.values()} == {
-            "committed by %s kiel-start=0,0,0" % app.consumer.name
+            "committed by %s kiel-record=%s kiel-start=0,0,0" % (app.consumer.name, fields)
+            for fields in ("3,2,6dd28e9b", "2,1,84b12bae")
         }
         yield app.stop()
 

@@ -1,4 +1,4 @@
-"""Before Kafka 0.11, a consumer compares one record to notice a log that was replaced and has grown back."""
+"""Without topic ids, a consumer compares one record to notice a log that was replaced and has grown back."""
 
 import pytest
 from tornado import gen
@@ -12,7 +12,7 @@ from tests.support.consuming import gathered
 from tests.support.group_scripts import Bearing, code, committed
 from tests.support.loop import on_loop
 from tests.support.old_scripted import begin_starting, finish_starting
-from tests.support.scripted import KAFKA_0_10, KAFKA_0_11, Error, HangUp, Late, ScriptedCluster
+from tests.support.scripted import KAFKA_0_10, KAFKA_4_4, Error, HangUp, Late, ScriptedCluster
 from tests.support.waiting import until
 
 OLD = [1, 2, 3]
@@ -365,6 +365,69 @@ def test_given_back_batch_keeps_the_fingerprint(logbook):
     logbook.expect("truncated or recreated")
 
 
+@gen.coroutine
+def give_back_after_one(kafka):
+    """Commit offset 1, with the Fingerprint of offset 2."""
+    consumer = yield member_of(kafka)
+    yield gathered(consumer, "t", 3, start=None)
+    consumer.give_back("t", 1)
+    yield consumer.close()
+
+
+@pytest.mark.parametrize("count", [1, 2], ids=["ends at the position", "ends at the record"])
+@on_loop()
+def test_log_that_ends_before_a_given_back_record_is_read_from_its_beginning(logbook, count):
+    with old_cluster() as kafka:
+        yield give_back_after_one(kafka)
+        replace(kafka, NEW[:count])
+        assert (yield run_member(kafka, count)) == NEW[:count]
+    logbook.expect("truncated or recreated")
+
+
+@on_loop()
+def test_latest_keeps_the_offset_in_a_log_that_ends_before_a_given_back_record(logbook):
+    with old_cluster() as kafka:
+        yield give_back_after_one(kafka)
+        replace(kafka, NEW[:2])
+        assert (yield run_member(kafka, 1, out_of_range_reset="latest")) == [12]
+    logbook.expect("Continuing at that offset")
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+@on_loop()
+def test_member_at_an_untagged_commit_samples_the_log(logbook, is_paused):
+    with old_cluster() as kafka:
+        kafka.group(GROUP).commit({("t", 0): (3, "", -1)})
+        app = Bearing((yield member_of(kafka)), "t")
+        yield idle(kafka)
+        yield idle(kafka)
+        assert len(checks(kafka)) == 1
+        if is_paused:
+            app.consumer.pause("t")
+            yield gen.sleep(0.2)
+        replace(kafka)
+        app.consumer.resume("t")
+        yield until(lambda: 15 in app.values)
+        yield app.stop()
+        assert app.values == NEW
+    expect_replay(logbook)
+
+
+@on_loop()
+def test_expired_record_is_sampled_only_once():
+    with old_cluster() as kafka:
+        kafka.group(GROUP).commit({("t", 0): (3, "", -1)})
+        expire_all_records(kafka)
+        app = Bearing((yield member_of(kafka)), "t")
+        yield idle(kafka)
+        kafka.brokers[0].on("fetch", [HangUp()])
+        yield idle(kafka)
+        write(kafka, [4])
+        yield until(lambda: app.values == [4])
+        yield app.stop()
+        assert len(checks(kafka)) == 1
+
+
 @pytest.mark.parametrize("versions", [KAFKA_0_10, KAFKA_0_10_2], ids=["0.10.0", "0.10.2"])
 @on_loop()
 def test_many_partitions_with_large_records_are_checked(logbook, versions):
@@ -517,7 +580,7 @@ def test_seek_during_the_check_stands(offset):
 
 
 @on_loop()
-def test_seek_during_the_check_leaves_nothing_to_probe():
+def test_seek_during_the_check_applies_to_the_log_of_that_time(logbook):
     with old_cluster() as kafka:
         yield run_member(kafka, 3)
         kafka.brokers[0].on("fetch", [Late(0.5)])
@@ -526,9 +589,9 @@ def test_seek_during_the_check_leaves_nothing_to_probe():
         consumer.seek("t", 0, 3)
         yield idle(kafka)
         replace(kafka)
-        assert (yield gathered(consumer, "t", 2, start=None, seconds=5)) == NEW[3:]
+        assert (yield gathered(consumer, "t", 5, start=None, seconds=5)) == NEW
         yield consumer.close()
-        assert len(checks(kafka)) == 1
+    expect_replay(logbook)
 
 
 @on_loop()
@@ -581,8 +644,8 @@ def test_starting_broker_repeats_nothing(logbook):
 
 
 @on_loop()
-def test_kafka_0_11_gets_no_tag_and_no_check():
-    with old_cluster(versions=KAFKA_0_11) as kafka:
+def test_topic_with_an_id_gets_no_tag_and_no_check():
+    with old_cluster(versions=KAFKA_4_4) as kafka:
         yield run_member(kafka, 2, max_poll_records=2)
         assert "kiel-record" not in stored_metadata(kafka)
         # A commit from before the brokers' upgrade
