@@ -1,7 +1,6 @@
 """Identifies this process and the event loop running in this thread. Every client call checks both, so it is fast."""
 
 import asyncio
-import functools
 import os
 import re
 import threading
@@ -84,21 +83,20 @@ class LoopAffinity:
         loop: Any = ioloop.IOLoop.current()
         self.loop: ioloop.IOLoop = loop
         # The loop may not be running yet.
-        self._running: asyncio.AbstractEventLoop = loop.asyncio_loop
+        self.asyncio_loop: asyncio.AbstractEventLoop = loop.asyncio_loop
         self._thread = threading.current_thread()
         self._process = process_id()
-        self.new_future: Callable[[], Future[Any]] = functools.partial(Future, loop=self._running)
 
     def is_here(self) -> bool:
         """Whether the caller runs on the owning loop, or in its thread while no loop is running."""
         now = running()
-        return now is self._running or (now is None and threading.current_thread() is self._thread)
+        return now is self.asyncio_loop or (now is None and threading.current_thread() is self._thread)
 
     def is_mine(self) -> bool:
         """Whether `is_here`, in the process that created this object."""
         # Every produce() calls this, so the usual case calls no other Python function.
         try:
-            return asyncio.get_running_loop() is self._running and self._process == _process_ids[0]
+            return asyncio.get_running_loop() is self.asyncio_loop and self._process == _process_ids[0]
         except RuntimeError:
             return not self.is_inherited() and self.is_here()
 
@@ -108,7 +106,7 @@ class LoopAffinity:
 
     def is_running_here(self) -> bool:
         """Whether the caller runs on the owning loop."""
-        return running() is self._running
+        return running() is self.asyncio_loop
 
     def ask[T](self, call: Callable[[], Future[T]]) -> Future[T]:
         """Run `call` on the owning loop, and return a Future of its outcome on the caller's loop."""
@@ -124,7 +122,7 @@ class LoopAffinity:
 
     def is_running(self) -> bool:
         """Whether the owning loop is still running, possibly in another thread."""
-        return self._running.is_running()
+        return self.asyncio_loop.is_running()
 
     def is_running_in_another_thread(self) -> bool:
         return self.is_running() and not self.is_running_here()

@@ -29,6 +29,8 @@ POLL_SECONDS = 0.01
 class _Receipt:
     """Stands in for the Futures of many records, and counts those that are acknowledged."""
 
+    origin = None
+
     def __init__(self, are_headers_optional: bool) -> None:
         self.are_headers_optional = are_headers_optional
         self.acknowledged = 0

@@ -2,8 +2,6 @@
 import collections
 from asyncio import InvalidStateError
 
-from tornado.ioloop import IOLoop
-
 from kiel import clock, escaping, futures
 from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name
 from kiel.log_once import INTERVAL_SECONDS, LogOnce
@@ -72,10 +70,20 @@ class Tally(object):
             futures.resolve(future, self.acknowledged)
             return
         if not future.done():
-            future.set_exception(error)
-            self._unseen.watch(future, error, max(1, self.failed))
+            self._unseen.reject(future, error, max(1, self.failed))
         elif self.failed:
-            self._unseen.add(self.error, self.failed)
+            self._unseen.reject(future, self.error, self.failed)
+
+
+def printable(error):
+    """Return `error`, or a substitute if formatting it raises, which would fail other records too."""
+    try:
+        str(error)
+    except Exception:  # The application's error may hold anything.
+        substitute = ValueError("%s, whose message cannot be formatted" % type(error).__name__)
+        substitute.__cause__ = error
+        return substitute
+    return error
 
 
 class Outcomes(object):
@@ -92,7 +100,7 @@ class Outcomes(object):
 
     def __init__(self, client, metadata, counts):
         self.unsent = FlushCounter()
-        self.unseen = UnseenFailures(lambda: client.loop or IOLoop.current())
+        self.unseen = UnseenFailures()
         self.on_reported, self.on_failure = [], None
         self._client, self._metadata, self._counts = client, metadata, counts
         # If the log goes to a topic that fails, each line would otherwise be the next failed record.
@@ -159,6 +167,7 @@ class Outcomes(object):
 
     def refuse(self, waiters, topic, partition, cause, is_record_at_fault):
         """They were not sent, and won't be."""
+        cause = printable(cause)
         self.count_refused(len(waiters), cause)
         self._warn("cannot be sent", len(waiters), topic, partition, cause)
         self.reject(waiters, topic, partition, cause, is_record_at_fault, False)
@@ -209,13 +218,7 @@ class Outcomes(object):
                 waiter.fail(error, is_record_at_fault)
                 continue
             # One error each: a traceback grows on it wherever it is raised.
-            error = ProduceError(topic, partition, cause, was_sent=were_sent)
-            if waiter.cancelled():
-                self.unseen.add(error, 1)
-            else:
-                # A BlockingProducer's caller fails an invalid record's Future itself.
-                futures.reject(waiter, error)
-                self.unseen.watch(waiter, error)
+            self.unseen.reject(waiter, ProduceError(topic, partition, cause, was_sent=were_sent))
 
     def report_all(self):
         """Report all remaining Outcomes immediately."""

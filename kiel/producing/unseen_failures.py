@@ -1,153 +1,167 @@
-"""Counts the failed records that the application cannot have seen, so that flush() and close() can report them.
+"""Counts the failed records that the application has not seen, so that flush() and close() can report them.
 
-A failure is unseen if the record's Future was cancelled, or was discarded before anything read its exception. A Future
-that the application still holds stays under watch, because it may be read after the flush.
+produce_future.py defines "seen". An unseen failure is counted twice: for the producer's next flush, and for the next
+flush of its Origin, in case another comes first. Nothing here keeps a Future, and an Origin's counts end with it.
 
-Only a strong reference lets kiel check whether a Future was read, so "discarded" means that this module holds the
-last one. kiel's other code must therefore drop a failed Future within the event-loop iteration, and must not read it.
+A flush takes those counts, and fails with them. That is a Failure like a record's, so the next flush raises it again
+if the application does not see it.
 """
 
 import collections
-import functools
-import sys
-from collections.abc import Callable, Iterator
 from typing import Any
 
-from tornado import gen
-lazy from tornado.concurrent import Future
-lazy from tornado.ioloop import IOLoop
-
-from kiel import futures
 from kiel.exc import ProduceError, RecordsLostError
+from kiel.producing import produce_future
+lazy from kiel.producing.origins import Origin
 
-# A failed Future, its error, and what to call if the application discards it unread
-type Failure = tuple[Any, BaseException, Callable[[], None]]
-
-
-def _references(failure: tuple[Any, ...]) -> int:
-    return sys.getrefcount(failure[0])
+# An Origin keeps the latest counts of this many helpers. One is enough to fail a flush.
+MAX_HELPERS = 100
 
 
-# This depends on the Python version.
-_LAST_REFERENCE = _references((object(),))
+class FailureCount:
+    """The number of unseen ``records`` since a flush. ``cause`` is the first one's error."""
 
-# A failure keeps its traceback and its message until it is examined, so a burst does not wait for the next iteration.
-MAX_RECENT = 100
+    __slots__ = ("cause", "records")
+
+    def __init__(self) -> None:
+        self.records = 0
+        self.cause: BaseException | None = None
+
+    def add(self, records: int, cause: BaseException | None) -> None:
+        self.records += records
+        self.cause = (self.cause or cause) if self.records else None
+
+
+class Failure:
+    """The error of one Future. It stands for `records` in the producer's count, and for `own_records` in `origin`'s."""
+
+    __slots__ = ("_unseen", "cause", "counted", "is_seen", "origin", "own_records", "records")
+
+    def __init__(
+        self, unseen: UnseenFailures, cause: BaseException | None, origin: Origin | None, records: int, own_records: int
+    ) -> None:
+        self._unseen = unseen
+        self.cause = cause
+        self.origin = origin
+        self.records = records
+        self.own_records = own_records
+        self.is_seen = False
+        self.counted: list[tuple[FailureCount, int]] = []
+
+    def count(self) -> None:
+        self._unseen.count(self)
+
+    def mark_seen(self) -> None:
+        """Any thread may call this, before or after ``count``."""
+        if not self.is_seen:
+            self.is_seen = True
+            if self.counted:
+                self._unseen.seen.append(self)
 
 
 class UnseenFailures:
-    """``reported`` is the number of unseen failures that have been raised. No sweep is needed until ``has_watched``.
+    """One producer's counts. A flush has nothing to report until ``has_failed``.
 
-    :param loop: returns the producer's IOLoop
+    Only the producer's thread changes the counts. Others append to ``seen``, which needs no lock.
+    ``last_report`` is the latest error for the producer's count.
     """
 
-    def __init__(self, loop: Callable[[], IOLoop]) -> None:
+    def __init__(self) -> None:
         self._is_on = True
-        self.has_watched = False
-        self.reported = 0
-        self._loop = loop
-        self._total = 0
-        self._cause: BaseException | None = None
-        self._recent: list[Failure] = []
-        self._held: collections.deque[Failure] = collections.deque()
-        self._next_sweep: Future[None] | None = None
+        self.has_failed = False
+        self.seen: collections.deque[Failure] = collections.deque()
+        self.last_report: tuple[int, BaseException | None] | None = None
+        self._next_flush = FailureCount()
 
-    def add(self, error: BaseException, count: int) -> None:
-        """Count records whose `error` nobody can read any more."""
-        if not self._is_on:
-            return
-        if self._total == self.reported:
-            self._cause = error
-        self._total += count
+    def new_failure(self, error: BaseException, records: int, origin: Origin | None) -> Failure:
+        """Return the Failure of `records`, which is not counted yet."""
+        self.has_failed = self.has_failed or self._is_on
+        records = records if self._is_on else 0
+        return Failure(self, error, origin, records, records)
 
-    def watch(self, future: Any, error: BaseException, count: int = 1) -> None:
-        """Count the records of a failed Future if the application discards it unread."""
-        self._watch((future, error, functools.partial(self.add, error, count)))
-
-    def watch_report(self, future: Any, error: RecordsLostError, since: int) -> None:
-        """Leave the failures to the next flush if the application discards this one's Future unread."""
-        self._watch((future, error, functools.partial(self.undo_report, since)))
-
-    def _watch(self, failure: Failure) -> None:
-        if not self._is_on:
-            _silence(failure)
-            return
-        self.has_watched = True
-        if len(self._recent) >= MAX_RECENT:
-            self._examine_recent()
-        if not self._recent:
-            self._loop().add_callback(self._examine_recent)
-        self._recent.append(failure)
-
-    def _examine_recent(self) -> None:
-        """Examine as many older failures too, so that a producer that never flushes does not collect them."""
-        recent = self._recent
-        self._recent = []
-        for _ in range(min(len(recent), len(self._held))):
-            self._examine(self._held.popleft())
-        for failure in recent:
-            self._examine(failure)
-
-    def _examine(self, failure: Failure) -> None:
-        # asyncio and Tornado have no public form of this flag, which reading the exception clears.
-        if not failure[0]._log_traceback:  # noqa: SLF001
-            return
-        error, on_discard = failure[1:]
-        if isinstance(error, ProduceError):
-            _drop_tracebacks(error)
-        if _references(failure) > _LAST_REFERENCE:
-            self._held.append(failure)
+    def reject(self, future: Any, error: BaseException, records: int = 1) -> None:
+        """Fail the Future of a record or of produce_many(), which may have been cancelled."""
+        failure = self.new_failure(error, records, future.origin)
+        if future.cancelled():
+            failure.count()
+        elif isinstance(future, produce_future.ProduceFuture):
+            produce_future.fail(future, error, failure, is_logged=isinstance(error, ProduceError))
         else:
-            on_discard()
-            _silence(failure)
+            future.fail(error, failure)
 
-    def sweep(self) -> Iterator[None]:
-        """Count the Futures that have been discarded, in short steps."""
-        self._examine_recent()
-        for _ in range(len(self._held)):
-            if self._held:
-                self._examine(self._held.popleft())
-                yield
+    def count(self, failure: Failure) -> None:
+        self._subtract_seen()
+        if failure.is_seen:
+            return
+        counted = [(self._next_flush, failure.records)]
+        if failure.origin is not None and failure.own_records:
+            counted.append((self._count_of(failure.origin), failure.own_records))
+        for count, records in counted:
+            count.add(records, failure.cause)
+        failure.counted = counted
+        if failure.is_seen:  # Another thread has read it meanwhile.
+            self.seen.append(failure)
 
-    def sweep_soon(self) -> Future[None]:
-        """Return the Future of a sweep that follows the pending done-callbacks. Concurrent flushes share it."""
-        if self._next_sweep is None:
-            self._next_sweep = self._sweep_in_next_iteration()
-        return self._next_sweep
+    def _count_of(self, origin: Origin) -> FailureCount:
+        count = origin.failures.setdefault(self, FailureCount())
+        relatives = [each.from_helpers for each in origin.ancestors]
+        for counts in relatives + [each.for_helpers for each in (origin, *origin.ancestors)]:
+            counts[count] = self
+            if len(counts) > MAX_HELPERS:
+                # Copying the keys is atomic, and another producer's thread may be changing them.
+                counts.pop(list(counts)[0], None)
+        return count
 
-    @gen.coroutine
-    def _sweep_in_next_iteration(self) -> Any:
-        yield gen.moment
-        self._next_sweep = None
-        yield futures.in_slices(self.sweep())
+    def _subtract_seen(self) -> None:
+        while self.seen:
+            failure = self.seen.popleft()
+            counted, failure.counted = failure.counted, []
+            for count, records in counted:
+                # A flush that takes a count empties it.
+                count.add(-min(records, count.records), None)
 
-    def report(self, since: int) -> RecordsLostError | None:
-        """Return the error for a flush that began when ``reported`` was `since`, or None.
+    def report(self, origin: Origin, earlier_report: object, is_flush: bool) -> tuple[RecordsLostError, Failure] | None:
+        """Return the error for a flush or close by `origin` and its uncounted Failure, or None.
 
-        Flushes that overlap all get an error, because the failed record may belong to any of their callers.
+        :param earlier_report: ``last_report`` when the call began. Calls that overlap a report get its error too,
+            because a record that another thread has scheduled may belong to any of their callers
         """
-        total = self._total
-        if total == since:
+        self._subtract_seen()
+        shared = _take(self._next_flush)
+        self._next_flush = FailureCount()
+        own = _take(origin.failures.pop(self, FailureCount()))
+        related = self._take_related(origin)
+        if is_flush and not own[0]:
+            own = related
+        overlapped = self.last_report if self.last_report is not earlier_report else None
+        if shared[0]:
+            self.last_report = shared
+        records, cause = max(own, shared, overlapped or shared, key=lambda each: each[0])
+        if not records:
             return None
-        self.reported = total
-        return RecordsLostError(total - since, self._cause)
+        return RecordsLostError(records, cause), Failure(self, cause, origin, shared[0], own[0])
 
-    def undo_report(self, since: int) -> None:
-        """Leave the failures to the next flush, because their error has not reached the application."""
-        self.reported = min(self.reported, since)
+    def _take_related(self, origin: Origin) -> tuple[int, BaseException | None]:
+        """Count the failures that reach `origin` as a helper, or from its helpers. Their own Origins keep them."""
+        related = {}
+        for counts in origin.from_helpers, *(each.for_helpers for each in (origin, *origin.ancestors)):
+            for count, unseen in list(counts.items()):
+                if unseen is self:
+                    related[count] = counts.pop(count, None)
+        total = FailureCount()
+        for count in related:
+            total.add(count.records, count.cause)
+        return _take(total)
 
     def stop(self) -> None:
-        """Count no further failures."""
+        """Count no further records."""
         self._is_on = False
-        self.release()
 
-    def release(self) -> None:
-        """Forget the watched Futures."""
-        failures = self._recent + list(self._held)
-        self._recent = []
-        self._held.clear()
-        for failure in failures:
-            _silence(failure)
+
+def _take(count: FailureCount) -> tuple[int, BaseException | None]:
+    taken = count.records, count.cause
+    count.add(-count.records, None)
+    return taken
 
 
 def is_block_failure(error: BaseException | None) -> bool:
@@ -155,21 +169,3 @@ def is_block_failure(error: BaseException | None) -> bool:
     if isinstance(error, SystemExit):
         return bool(error.code)
     return error is not None
-
-
-def _silence(failure: Failure) -> None:
-    """kiel has logged the failed records, so their Futures need not. The Future of any other error logs that itself."""
-    if isinstance(failure[1], (ProduceError, RecordsLostError)):
-        failure[0].exception()
-
-
-def _drop_tracebacks(error: BaseException) -> None:
-    """Release the frames of `error` and its causes. Those of a serializer's callers refer to the record's Future."""
-    errors = [error]
-    for each in errors:
-        BaseException.with_traceback(each, None)
-        # The context may be an exception that the application is still handling, which must keep its traceback.
-        each.__context__ = None
-        for cause in each.__cause__, vars(each).get("cause"):
-            if isinstance(cause, BaseException) and not any(cause is known for known in errors):
-                errors.append(cause)

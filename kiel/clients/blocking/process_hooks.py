@@ -1,12 +1,11 @@
 """Pauses the producers' threads for a fork, and flushes them when the process ends."""
 
-import atexit
 import os
 import sys
 import threading
-lazy from multiprocessing.util import Finalize
 
 from kiel import escaping
+from kiel.clients import exit_hooks
 from kiel.exc import DeadlineError, UsageError
 lazy from kiel.clients.blocking.producer_thread import ProducerThread
 lazy from kiel.clients.blocking.threads import DaemonThread
@@ -24,8 +23,6 @@ _open_threads: set[ProducerThread] = set()
 # {id of a forking thread: (the threads that it has paused, those that stayed busy)}. A threading.local that
 # predates monkey-patching would be shared by all green threads.
 _forks: dict[int, tuple[list[DaemonThread], list[DaemonThread]]] = {}
-# The ids of the multiprocessing children that close their producers at exit
-_watched: set[int] = set()
 
 
 def register(thread: ProducerThread) -> None:
@@ -35,11 +32,8 @@ def register(thread: ProducerThread) -> None:
             "BlockingProducer sends records from a thread, which this uWSGI does not run between requests; "
             "start uWSGI with enable-threads"
         )
-    multiprocessing = sys.modules.get("multiprocessing.process")
-    if multiprocessing is not None and multiprocessing.parent_process() is not None and os.getpid() not in _watched:
-        # Such a child skips the atexit functions that it has inherited, but runs multiprocessing's finalizers.
-        Finalize(None, _close_at_exit, exitpriority=-1)
-        _watched.add(os.getpid())
+    exit_hooks.close_blocking_producers = _close_at_exit
+    exit_hooks.watch_process()
     _open_threads.add(thread)
 
 
@@ -76,7 +70,6 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent)
 
 
-@atexit.register
 def _close_at_exit() -> None:
     threads = _own_threads()
     errors = []

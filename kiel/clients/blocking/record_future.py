@@ -3,6 +3,7 @@
 import concurrent.futures
 import functools
 import os
+import sys
 import time
 from collections.abc import Callable
 from typing import Any
@@ -11,9 +12,12 @@ from kiel import clock, escaping
 from kiel.clients.blocking.threads import Latch
 from kiel.clients.record import RecordMetadata
 from kiel.exc import UsageError
+from kiel.producing import origins
+from kiel.producing.produce_future import is_application_callback, only_logs
 from kiel.producing.spans import Traced
 from kiel.stored_errors import reset_traceback
 lazy from kiel.clients.blocking.producer_thread import ProducerThread
+lazy from kiel.producing.unseen_failures import Failure
 
 log = escaping.logger(__package__)
 
@@ -30,11 +34,13 @@ class RecordFuture(concurrent.futures.Future[RecordMetadata]):
     interrupted its holder could not flush. Only ``wait()`` and ``as_completed()`` make it initialize the base class.
     """
 
-    # As in asyncio, reading the exception clears it; see producing/unseen_failures.py.
-    _log_traceback = True
+    # Whether the application has seen the error; see producing/produce_future.py.
+    _is_seen = False
+    _failure: Failure | None = None
 
     def __init__(self, owner: ProducerThread, topic: str) -> None:
         self.topic = topic
+        self.origin = origins.current()
         self._owner = owner
         self._outcome: RecordMetadata | BaseException | None = None
         # They are called in the thread that sets the outcome. Whoever removes one calls it.
@@ -55,16 +61,30 @@ class RecordFuture(concurrent.futures.Future[RecordMetadata]):
     def result(self, timeout: float | None = None) -> RecordMetadata:
         outcome = self._wait(timeout)
         if isinstance(outcome, BaseException):
-            self._log_traceback = False
+            if not only_logs(sys._getframe(1)):  # noqa: SLF001  (a documented function)
+                self._mark_seen()
             raise reset_traceback(outcome)
         return outcome
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         outcome = self._wait(timeout)
         if isinstance(outcome, BaseException):
-            self._log_traceback = False
+            self._mark_seen()
             return outcome
         return None
+
+    def _get_snapshot(self) -> tuple[bool, bool, RecordMetadata | None, BaseException | None]:
+        """``asyncio.wrap_future`` reads (done, cancelled, result, exception) with this method of the base class."""
+        outcome = self._outcome
+        if isinstance(outcome, BaseException):
+            self._mark_seen()
+            return True, False, None, outcome
+        return outcome is not None, False, outcome, None
+
+    def _mark_seen(self) -> None:
+        self._is_seen = True
+        if self._failure is not None:
+            self._failure.mark_seen()
 
     def _wait(self, timeout: float | None) -> RecordMetadata | BaseException:
         if self._outcome is None:
@@ -73,9 +93,17 @@ class RecordFuture(concurrent.futures.Future[RecordMetadata]):
             self._owner.refuse_own_thread("waiting for a record")
             self._owner.close_if_patched()
             latch = Latch()
-            self._listen(latch.set)
-            if not latch.wait(timeout):
-                self._remove(latch.set)
+
+            def wake() -> None:
+                # Another thread's flush may end before this one resumes.
+                self._mark_seen()
+                latch.set()
+
+            try:
+                self._listen(wake)
+                latch.wait(timeout)
+            finally:
+                self._remove(wake)
         if self._outcome is None:
             raise TimeoutError()
         return self._outcome
@@ -99,6 +127,15 @@ class RecordFuture(concurrent.futures.Future[RecordMetadata]):
         self._outcome = exception
         self._notify()
 
+    def fail(self, error: BaseException, failure: Failure) -> None:
+        """Count `failure` unless the application sees it. The caller's thread has already failed an invalid record."""
+        self._failure = failure
+        if self._is_seen:
+            failure.mark_seen()
+        if self._outcome is None:
+            self.set_exception(error)
+        failure.count()
+
     def _listen(self, listener: Callable[[], object]) -> None:
         self._listeners.append(listener)
         if self._outcome is not None and self._remove(listener):
@@ -117,6 +154,8 @@ class RecordFuture(concurrent.futures.Future[RecordMetadata]):
                 listener()
 
     def _dispatch(self, callback: Callable[[Any], object]) -> None:
+        if isinstance(self._outcome, BaseException) and is_application_callback(callback):
+            self._mark_seen()
         if self._owner.thread.is_current():
             self._owner.callbacks.submit(functools.partial(self._call, callback))
         else:

@@ -1,26 +1,28 @@
-"""flush() and close() raise RecordsLostError for failures that the application cannot have seen."""
+"""flush() and close() raise RecordsLostError for failures that the application has not seen."""
 
 import asyncio
+import concurrent.futures
+import datetime
 import gc
 import traceback
 import weakref
 
 import pytest
 from tornado import gen
+from tornado.ioloop import IOLoop
 
 import kiel
-from kiel.clients import internal_api
-from kiel.producing.unseen_failures import MAX_RECENT
+from kiel.producing import origins, unseen_failures
 from tests.support.clients import connected
 from tests.support.loop import on_loop
-from tests.support.waiting import failure, until
+from tests.support.waiting import failure
 
 pytestmark = pytest.mark.embedded
 
 
 @pytest.fixture(autouse=True)
 def without_garbage_collector(logbook):
-    """A reference cycle must not hide a discarded Future."""
+    """No report may depend on when a Future is freed."""
     gc.disable()
     yield
     gc.enable()
@@ -80,33 +82,235 @@ def test_discarded_failure_is_raised_once(cluster, cause, call):
 
 @pytest.mark.parametrize("cause", sorted(FAILURES))
 @on_loop(timeout=60)
-def test_failure_that_was_read_or_is_held_raises_nothing_more(cluster, cause):
+def test_failure_that_was_received_or_has_a_callback_raises_nothing_more(cluster, cause):
     producer = yield new_producer(cluster)
     assert isinstance((yield failure(FAILURES[cause](cluster, producer))), kiel.ProduceError)
-    errors = []
-    FAILURES[cause](cluster, producer).add_done_callback(lambda sent: errors.append(sent.exception()))
+    ended = []
+    FAILURES[cause](cluster, producer).add_done_callback(ended.append)
     yield producer.flush()
+    yield producer.close()
+    assert isinstance(ended[0].exception(), kiel.ProduceError)
+
+
+@pytest.mark.parametrize("cause", sorted(FAILURES))
+@on_loop(timeout=60)
+def test_failure_of_a_held_future_is_raised(cluster, cause):
+    producer = yield new_producer(cluster)
     held = FAILURES[cause](cluster, producer)
-    yield producer.flush()
+    assert (yield failure(producer.flush())).cause is held.exception()
     yield producer.close()
-    assert isinstance(held.exception(), kiel.ProduceError) and len(errors) == 1
 
 
-@on_loop()
-def test_future_that_is_discarded_after_a_flush_fails_the_next(cluster):
-    producer = yield new_producer(cluster)
-    held = [refused(cluster, producer)]
-    yield producer.flush()
-    del held[:]
-    assert (yield failure(producer.close())).count == 1
+def run(cluster, scenario):
+    """Run ``scenario(producer)``, which must leave nothing for close() to raise."""
+
+    async def main():
+        async with kiel.Producer(cluster.brokers, linger_ms=20) as producer:
+            await scenario(producer)
+
+    asyncio.run(main())
 
 
-@on_loop()
-def test_callback_that_ignores_the_outcome_has_seen_nothing(cluster):
-    producer = yield new_producer(cluster)
-    producer.produce("events", object()).add_done_callback(lambda _: None)
-    assert (yield failure(producer.flush())).count == 1
-    yield producer.close()
+async def lost_records(producer):
+    try:
+        await producer.flush()
+    except kiel.RecordsLostError as error:
+        return error.count
+    return 0
+
+
+async def awaited(sent):
+    await sent
+
+
+@gen.coroutine
+def yielded(sent):
+    yield sent
+
+
+async def read_after_wait(sent):
+    await asyncio.wait([sent])
+    sent.result()
+
+
+READERS = {
+    "await": awaited,
+    "yield": yielded,
+    "gather": asyncio.gather,
+    "multi": lambda sent: gen.multi([sent]),
+    "shield": asyncio.shield,
+    "with_timeout": lambda sent: gen.with_timeout(datetime.timedelta(seconds=30), sent),
+    "wait": read_after_wait,
+}
+
+
+@pytest.mark.parametrize("cause", ["broker error", "serializer", "many"])
+@pytest.mark.parametrize("reader", sorted(READERS))
+def test_every_way_to_receive_a_failure_counts(cluster, reader, cause):
+    async def scenario(producer):
+        with pytest.raises(kiel.ProduceError):
+            await READERS[reader](FAILURES[cause](cluster, producer))
+
+    run(cluster, scenario)
+
+
+def test_flush_does_not_raise_what_another_task_awaits(cluster):
+    async def scenario(producer):
+        waiting = asyncio.ensure_future(awaited(refused(cluster, producer)))
+        await producer.flush()
+        assert isinstance(waiting.exception(), kiel.ProduceError)
+
+    run(cluster, scenario)
+
+
+SCHEDULERS = {
+    "add_callback": lambda call: IOLoop.current().add_callback(call),
+    "spawn_callback": lambda call: IOLoop.current().spawn_callback(call),
+    "call_later": lambda call: IOLoop.current().call_later(0.001, call),
+    "call_soon": lambda call: asyncio.get_running_loop().call_soon(call),
+}
+
+
+@pytest.mark.parametrize("cause", ["broker error", "serializer", "many"])
+@pytest.mark.parametrize("scheduler", sorted(SCHEDULERS))
+def test_failure_of_a_scheduled_call_is_raised(cluster, logbook, scheduler, cause):
+    async def scenario(producer):
+        SCHEDULERS[scheduler](lambda: FAILURES[cause](cluster, producer))
+        await asyncio.sleep(1)
+        assert await lost_records(producer) == 1
+
+    run(cluster, scenario)
+    logbook.allow("Exception in callback")
+
+
+ABANDONING = {
+    "with_timeout": lambda sent: gen.with_timeout(datetime.timedelta(milliseconds=1), sent),
+    "wait_for": lambda sent: asyncio.wait_for(sent, 0.001),
+    "shielded wait_for": lambda sent: asyncio.wait_for(asyncio.shield(sent), 0.001),
+}
+
+
+@pytest.mark.parametrize("wait", sorted(ABANDONING))
+def test_failure_after_an_expired_wait_is_raised(cluster, logbook, wait):
+    async def scenario(producer):
+        with pytest.raises(TimeoutError):
+            await ABANDONING[wait](refused(cluster, producer))
+        assert await lost_records(producer) == 1
+
+    run(cluster, scenario)
+    logbook.allow("after timeout")
+
+
+def test_wait_that_ignores_the_outcome_has_seen_nothing(cluster):
+    async def scenario(producer):
+        await asyncio.wait([refused(cluster, producer)])
+        assert await lost_records(producer) == 1
+
+    run(cluster, scenario)
+
+
+@gen.coroutine
+def lost_in_gen_coroutine(producer, rounds, work):
+    """Return the result of a flush after each round of `work`."""
+    counts = []
+    for index in range(rounds):
+        work(index)
+        yield gen.sleep(1)
+        try:
+            yield producer.flush()
+            counts.append(0)
+        except kiel.RecordsLostError as error:
+            counts.append(error.count)
+    return counts
+
+
+async def lost_in_task(producer, rounds, work):
+    counts = []
+    for index in range(rounds):
+        work(index)
+        await asyncio.sleep(1)
+        counts.append(await lost_records(producer))
+    return counts
+
+
+@pytest.mark.parametrize("in_helper", [False, True])
+@pytest.mark.parametrize("loop", [lost_in_task, lost_in_gen_coroutine])
+def test_own_flush_raises_after_another_came_first(cluster, loop, in_helper):
+    async def scenario(producer):
+        def work(index):
+            if index == 1:
+                (gen.coroutine(refused) if in_helper else refused)(cluster, producer)
+
+        # Every coroutine below inherits this one's context.
+        await producer.produce("events", 0)
+        own = asyncio.ensure_future(loop(producer, 3, work))
+        handlers = []
+        while not own.done():
+            await asyncio.sleep(0.3)
+            handlers.append(await asyncio.ensure_future(lost_records(producer)))
+        assert own.result() == [0, 1, 0]
+        assert sum(handlers) == 1
+
+    run(cluster, scenario)
+
+
+@pytest.mark.parametrize("in_helper", [False, True])
+def test_flush_of_a_helper_raises_after_another_came_first(cluster, in_helper):
+    async def loop(producer):
+        await producer.flush()
+        (gen.coroutine(refused) if in_helper else refused)(cluster, producer)
+        await asyncio.sleep(2)
+        return [await lost_in_gen_coroutine(producer, 1, lambda _: None) for _ in range(2)]
+
+    async def scenario(producer):
+        own = asyncio.ensure_future(loop(producer))
+        await asyncio.sleep(1)
+        assert await lost_records(producer) == 1
+        assert await own == [[1], [0]]
+
+    run(cluster, scenario)
+
+
+def test_close_raises_an_own_failure_after_another_flush_came_first(cluster):
+    async def scenario(producer):
+        refused(cluster, producer)
+        assert await asyncio.ensure_future(lost_records(producer)) == 1
+
+    with pytest.raises(kiel.RecordsLostError):
+        run(cluster, scenario)
+
+
+def test_failure_that_is_read_after_another_flush_is_not_raised_again(cluster):
+    async def scenario(producer):
+        sent = refused(cluster, producer)
+        assert await asyncio.ensure_future(lost_records(producer)) == 1
+        assert isinstance(sent.exception(), kiel.ProduceError)
+        assert await lost_records(producer) == 0
+
+    run(cluster, scenario)
+
+
+@pytest.mark.parametrize("flushes", [False, True])
+def test_failing_request_handlers_leave_bounded_state(cluster, flushes):
+    def alive():
+        gc.collect()
+        kinds = origins.Origin, unseen_failures.Failure, unseen_failures.FailureCount
+        return sum(type(each) in kinds for each in gc.get_objects())
+
+    async def handler(producer):
+        producer.produce("events", object())
+        if flushes:
+            assert await lost_records(producer) == 1
+
+    async def scenario(producer):
+        await producer.flush()
+        before = alive()
+        for _ in range(1000):
+            await asyncio.ensure_future(handler(producer))
+        assert alive() - before < 4 * unseen_failures.MAX_HELPERS
+        assert await lost_records(producer) == (0 if flushes else 1000)
+
+    run(cluster, scenario)
 
 
 @pytest.mark.parametrize("messages", [{"a": 1}, "text", bytearray(b"text"), broken_iterable])
@@ -118,6 +322,8 @@ def test_discarded_error_of_produce_many_is_raised(cluster, logbook, messages):
     error = yield failure(producer.close())
     assert isinstance(error.cause, KeyError if callable(messages) else kiel.ConfigurationError)
     assert cluster.values("events") == [0] + [1] * callable(messages)
+    del error
+    gc.collect()
     logbook.allow("never retrieved")
 
 
@@ -149,19 +355,6 @@ def test_discarded_flush_leaves_its_error_to_the_next(cluster):
 
 
 @on_loop()
-def test_producer_that_never_flushes_keeps_no_failed_futures(cluster):
-    producer = yield new_producer(cluster)
-    unseen = internal_api.outcomes(producer).unseen
-    for _ in range(100):
-        held = [producer.produce("events", object()) for _ in range(100)]
-        yield gen.moment
-    yield until(lambda: not unseen._recent)
-    assert len(unseen._held) <= 2 * len(held)
-    del held
-    assert (yield failure(producer.close())).count == 10000
-
-
-@on_loop()
 def test_transaction_reports_a_failure_only_at_its_commit(cluster):
     producer = yield connected(kiel.Producer(cluster.brokers, transactional_id="unseen"))
     transaction = yield producer.transaction().begin()
@@ -188,13 +381,13 @@ def test_failure_of_a_cancelled_call_is_raised(cluster, method, message):
 @pytest.mark.parametrize("call", ["flush", "close"])
 def test_cancelled_call_leaves_its_error_to_the_next(cluster, call):
     async def wait(producer):
+        producer.produce("events", object())
         await getattr(producer, call)()
 
     async def scenario(iterations):
         producer = kiel.Producer(cluster.brokers)
         await producer.connect()
-        producer.produce("events", object())
-        task = asyncio.ensure_future(wait(producer))
+        task = asyncio.Task(wait(producer), loop=asyncio.get_running_loop(), eager_start=True)
         for _ in range(iterations):
             await asyncio.sleep(0)
         if not task.cancel():
@@ -252,16 +445,34 @@ def test_blocking_producer_raises_a_discarded_failure_once(cluster, refusing_add
 
 @pytest.mark.real_time
 @pytest.mark.parametrize("message", [1, object()], ids=["broker error", "serializer"])
-def test_blocking_producer_raises_no_failure_that_was_read_or_is_held(cluster, message):
-    errors = []
-    cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 3)
+def test_blocking_producer_raises_only_unseen_failures(cluster, message):
+    async def wrapped(sent):
+        await asyncio.wrap_future(sent)
+
+    ended = []
+    cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 4)
     with kiel.BlockingProducer(cluster.brokers) as producer:
         with pytest.raises(kiel.ProduceError):
             producer.produce("events", message).result()
-        producer.produce("events", message).add_done_callback(lambda sent: errors.append(sent.exception()))
+        with pytest.raises(kiel.ProduceError):
+            asyncio.run(wrapped(producer.produce("events", message)))
+        producer.produce("events", message).add_done_callback(ended.append)
         producer.flush()
         held = producer.produce("events", message)
-    assert len(errors) == 1 and isinstance(held.exception(), kiel.ProduceError)
+        with pytest.raises(kiel.RecordsLostError) as raised:
+            producer.flush()
+    assert raised.value.count == 1 and len(ended) == 1 and isinstance(held.exception(), kiel.ProduceError)
+
+
+@pytest.mark.real_time
+def test_blocking_producer_raises_in_the_producing_thread_too(cluster):
+    refuse_next(cluster)
+    with kiel.BlockingProducer(cluster.brokers) as producer, concurrent.futures.ThreadPoolExecutor(1) as other:
+        producer.produce("events", 1)
+        assert isinstance(other.submit(producer.flush).exception(), kiel.RecordsLostError)
+        other.submit(producer.flush).result()
+        with pytest.raises(kiel.RecordsLostError):
+            producer.flush()
 
 
 def test_shutdown_raises_an_earlier_discarded_failure(cluster, logbook):
@@ -301,7 +512,7 @@ def test_burst_of_failures_does_not_retain_every_message(cluster):
     class Unserializable:
         pass
 
-    count = 3 * MAX_RECENT
+    count = 300
     alive = weakref.WeakSet()
 
     async def scenario():
@@ -311,7 +522,7 @@ def test_burst_of_failures_does_not_retain_every_message(cluster):
                 alive.add(message)
                 producer.produce("events", message)
             gc.collect()
-            assert len(alive) <= MAX_RECENT
+            assert len(alive) <= 2  # the first error's, and `message`
 
     with pytest.raises(kiel.RecordsLostError) as raised:
         asyncio.run(scenario())
