@@ -55,8 +55,8 @@ def test_flush_does_not_wait_for_unsized_iterable(messages):
         count = producer.produce_many("t", messages)
         yield producer.flush()
         assert not count.done()
-        yield producer.close()
-        assert isinstance((yield failure(count)), exc.ClosedError)
+        lost = yield failure(producer.close())
+        assert isinstance(lost.cause, exc.ClosedError) and lost.cause is count.exception()
 
 
 @on_loop()

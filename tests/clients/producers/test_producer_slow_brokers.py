@@ -101,6 +101,7 @@ def test_recovered_broker_is_used_again_after_its_records_expired(logbook):
         stalled = yield stall_broker(producer, cluster.brokers[0], Never())
         cluster.brokers[0].down()
         yield until(stalled.done)
+        assert stalled.exception() is not None
         logbook.expect("t[0]")
         logbook.allow("out of reach")
         used = set()

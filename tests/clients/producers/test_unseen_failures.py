@@ -322,8 +322,6 @@ def test_discarded_error_of_produce_many_is_raised(cluster, logbook, messages):
     error = yield failure(producer.close())
     assert isinstance(error.cause, KeyError if callable(messages) else kiel.ConfigurationError)
     assert cluster.values("events") == [0] + [1] * callable(messages)
-    del error
-    gc.collect()
     logbook.allow("never retrieved")
 
 
