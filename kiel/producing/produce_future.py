@@ -6,6 +6,7 @@ register callbacks too, which count only if they read the failure in order to pa
 
 import asyncio
 import functools
+import inspect
 import sys
 from collections.abc import Callable, Generator
 from types import FrameType
@@ -19,9 +20,20 @@ lazy from kiel.producing.unseen_failures import Failure
 _LIBRARIES = frozenset(["asyncio", "kiel", "tornado"])
 
 # These read a failure only to log it: that of a Future which a callback has returned, or whose timeout has expired.
-_LOGGING_READERS = frozenset(
-    [("tornado.ioloop", "IOLoop._discard_future_result"), ("tornado.gen", "with_timeout.<locals>.error_callback")]
+_LOGGERS = frozenset(
+    [
+        ("tornado.ioloop", "IOLoop._discard_future_result"),
+        ("tornado.ioloop", "PeriodicCallback._run"),
+        ("tornado.gen", "with_timeout.<locals>.error_callback"),
+    ]
 )
+
+# These pass a failure on to the Future in the named variable.
+_FORWARDERS = {
+    ("tornado.gen", "multi_future.<locals>.callback"): "future",
+    ("tornado.concurrent", "chain_future.<locals>.copy"): "b",
+    ("asyncio.tasks", "gather.<locals>._done_callback"): "outer",
+}
 
 
 def is_application_callback(callback: Callable[..., object]) -> bool:
@@ -33,8 +45,31 @@ def is_application_callback(callback: Callable[..., object]) -> bool:
 
 
 def only_logs(reader: FrameType) -> bool:
-    """Whether the caller of ``result()`` keeps a failure from the application."""
-    return (reader.f_globals.get("__name__"), reader.f_code.co_qualname) in _LOGGING_READERS
+    """Whether the code that reads a failed Future keeps the error from the application."""
+    name = reader.f_globals.get("__name__", ""), reader.f_code.co_qualname
+    if name not in _FORWARDERS:
+        return name in _LOGGERS
+    target = reader.f_locals.get(_FORWARDERS[name])
+    return isinstance(target, asyncio.Future) and any(map(_is_logging_callback, _callbacks_of(target)))
+
+
+def _is_logging_task(callback: object) -> bool:
+    """Whether `callback` wakes a task whose outermost coroutine awaits the Future, only to log its error."""
+    task = getattr(callback, "__self__", None)
+    coroutine = task.get_coro() if isinstance(task, asyncio.Task) else None
+    if not inspect.iscoroutine(coroutine) or inspect.iscoroutine(coroutine.cr_await):
+        return False
+    return coroutine.cr_frame is not None and only_logs(coroutine.cr_frame)
+
+
+def _is_logging_callback(callback: Any) -> bool:
+    if _name_of(callback) == ("tornado.ioloop", "IOLoop.add_future.<locals>.<lambda>"):
+        callback = inspect.getclosurevars(callback).nonlocals.get("callback")
+    return _name_of(callback) in _LOGGERS or _is_logging_task(callback)
+
+
+def _name_of(function: object) -> tuple[object, object]:
+    return getattr(function, "__module__", None), getattr(function, "__qualname__", None)
 
 
 class ProduceFuture(Future[Any]):
@@ -52,21 +87,20 @@ class _FailedFuture(ProduceFuture):
 
     failure: Failure
     # A task or gather() that is cancelled too late to cancel this Future still reads it, and discards the error.
-    _is_next_read_discarded = False
+    is_next_read_discarded = False
 
     def cancel(self, msg: Any = None) -> bool:
-        self._is_next_read_discarded = True
+        self.is_next_read_discarded = True
         return super().cancel(msg)
 
     def _note_read(self) -> None:
-        if self._is_next_read_discarded:
-            self._is_next_read_discarded = False
-        else:
+        if self.is_next_read_discarded:
+            self.is_next_read_discarded = False
+        elif not (self.failure.is_seen or only_logs(sys._getframe(2))):  # noqa: SLF001  (a documented function)
             self.failure.mark_seen()
 
     def result(self) -> Any:
-        if not only_logs(sys._getframe(1)):  # noqa: SLF001  (a documented function)
-            self._note_read()
+        self._note_read()
         return super().result()
 
     def exception(self) -> BaseException | None:
@@ -79,7 +113,8 @@ class _FailedFuture(ProduceFuture):
         super().add_done_callback(fn, **options)
 
     def __await__(self) -> Generator[Any, None, Any]:
-        self.failure.mark_seen()
+        self.is_next_read_discarded = False
+        self._note_read()
         return super().__await__()
 
     __iter__ = __await__
@@ -101,16 +136,21 @@ class _CallbackCollector:
     __hash__ = object.__hash__
 
 
+def _callbacks_of(future: asyncio.Future[Any]) -> list[Any]:
+    collector = _CallbackCollector()
+    future.remove_done_callback(collector)
+    return collector.callbacks
+
+
 def fail(future: Any, error: BaseException, failure: Failure, is_logged: bool) -> None:
     """Fail a pending ProduceFuture, and count `failure` unless the application sees it.
 
     :param is_logged: whether kiel has logged the error, so that asyncio need not if nothing reads it
     """
-    collector = _CallbackCollector()
-    future.remove_done_callback(collector)
-    if any(map(is_application_callback, collector.callbacks)):
+    callbacks = _callbacks_of(future)
+    if any(map(is_application_callback, callbacks)):
         failure.mark_seen()
-    elif collector.callbacks:
+    elif callbacks:
         # A coroutine that is waiting receives the error first, so that no other's flush raises it meanwhile.
         future.add_done_callback(lambda _: failure.count())
     else:
@@ -120,3 +160,5 @@ def fail(future: Any, error: BaseException, failure: Failure, is_logged: bool) -
         future.exception()
     future.__class__ = _FailedFuture
     future.failure = failure
+    # A task reads the Future from compiled code, so its frame would not show that it only logs.
+    future.is_next_read_discarded = any(_is_logging_task(each) for each in callbacks)

@@ -9,7 +9,7 @@ import weakref
 
 import pytest
 from tornado import gen
-from tornado.ioloop import IOLoop
+from tornado.ioloop import IOLoop, PeriodicCallback
 
 import kiel
 from kiel.producing import origins, unseen_failures
@@ -163,7 +163,13 @@ def test_flush_does_not_raise_what_another_task_awaits(cluster):
     run(cluster, scenario)
 
 
+def run_periodically_once(call):
+    periodic = PeriodicCallback(lambda: periodic.stop() or call(), 1)
+    periodic.start()
+
+
 SCHEDULERS = {
+    "PeriodicCallback": run_periodically_once,
     "add_callback": lambda call: IOLoop.current().add_callback(call),
     "spawn_callback": lambda call: IOLoop.current().spawn_callback(call),
     "call_later": lambda call: IOLoop.current().call_later(0.001, call),
@@ -183,8 +189,24 @@ def test_failure_of_a_scheduled_call_is_raised(cluster, logbook, scheduler, caus
     logbook.allow("Exception in callback")
 
 
+def test_failure_in_a_list_that_a_callback_returns_is_raised(cluster, logbook):
+    async def scenario(producer):
+        IOLoop.current().add_callback(lambda: [refused(cluster, producer)])
+        await asyncio.sleep(1)
+        assert await lost_records(producer) == 1
+
+    run(cluster, scenario)
+    logbook.allow("Exception in callback")
+
+
+def with_short_timeout(awaitable):
+    return gen.with_timeout(datetime.timedelta(milliseconds=1), awaitable)
+
+
 ABANDONING = {
-    "with_timeout": lambda sent: gen.with_timeout(datetime.timedelta(milliseconds=1), sent),
+    "with_timeout of a list": lambda sent: with_short_timeout([sent]),
+    "with_timeout of gather": lambda sent: with_short_timeout(asyncio.gather(sent)),
+    "with_timeout": with_short_timeout,
     "wait_for": lambda sent: asyncio.wait_for(sent, 0.001),
     "shielded wait_for": lambda sent: asyncio.wait_for(asyncio.shield(sent), 0.001),
 }
