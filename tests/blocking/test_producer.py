@@ -374,7 +374,7 @@ def test_record_that_arrives_as_the_thread_ends_fails_without_a_connection(clust
         loops.append(IOLoop.current(instance=False))
 
     monkeypatch.setattr(producer_thread.ProducerThread, "_end", end_after_late_record)
-    with kiel.BlockingProducer(cluster.brokers) as producer:
+    with pytest.raises(kiel.RecordsLostError), kiel.BlockingProducer(cluster.brokers) as producer:
         thread = producer._thread()
         late = RecordFuture(thread, "orders")
         thread.start()

@@ -15,7 +15,7 @@ from tests.support.transaction_helpers import (
     connected_producer,
     scripted_cluster,
 )
-from tests.support.waiting import failure
+from tests.support.waiting import failure, until
 
 LIMIT = 20000
 BATCH_BYTES = 10000
@@ -83,7 +83,7 @@ def test_oversized_record_fails_early_only_if_a_smaller_one_waits_for_buffer_spa
         large = producer.produce("t", LARGE, partition=0)
         other = producer.produce("t", b"x" * size, partition=1)
         assert isinstance((yield failure(large)).cause, cause)
-        yield producer.flush()
+        yield until(other.done)
         assert (other.exception() is None) == (size < LIMIT)
         assert values_in(cluster.log("t", 1)) == [b"x" * size] * (size < LIMIT)
         logbook.expect("socket.request.max.bytes")
