@@ -15,6 +15,7 @@ from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, KAFKA_2_0, Error, Late
 from tests.support.transaction_helpers import close_and_check, connected_producer, scripted_cluster
+from tests.support.waiting import failure
 
 VALUES = [b"%d" % number for number in range(6)]
 
@@ -65,7 +66,10 @@ def plain_producer(cluster, **options):
 def check(cluster, producer, failures, values=VALUES, sent=None):
     """Check that so many records fail and the others are written, and that the producer still works."""
     sent = sent or [producer.produce("t", value) for value in values]
-    yield producer.flush()
+    if failures:
+        assert (yield failure(producer.flush())).count == failures
+    else:
+        yield producer.flush()
     assert all(each.done() for each in sent)
     written = [value for value, each in zip(values, sent) if each.exception() is None]
     assert len(values) - len(written) == failures
