@@ -240,7 +240,7 @@ def test_records_that_fail_before_batching_are_counted(kiel_cluster, logbook):
             assert metrics["refused"]["TOPIC_AUTHORIZATION_FAILED"] == 3
             in_batches = sum(sum(each["errors"].values()) for each in metrics["produced"].get("orders", {}).values())
             assert sum(metrics["refused"].values()) + in_batches == 203
-        assert all(each.exception() for each in unauthorized + expired)
+            assert all(each.exception() for each in unauthorized + expired)
 
     asyncio.run(main())
     logbook.expect("were not acknowledged")
