@@ -12,21 +12,22 @@ from tornado.concurrent import Future
 
 from kiel import futures
 
-_process_ids = [os.getpid(), os.getppid()]
+# This process and its parent
+process_ids = [os.getpid(), os.getppid()]
 
 
 def _note_fork() -> None:
-    _process_ids[:] = os.getpid(), _process_ids[0]
+    process_ids[:] = os.getpid(), process_ids[0]
 
 
 def original_parent_id() -> int:
     """Return the id of the process that forked this one, even if it has exited since."""
-    if _process_ids[0] == os.getpid():
-        return _process_ids[1]
+    if process_ids[0] == os.getpid():
+        return process_ids[1]
     # uWSGI forks without calling Python's hooks. The process that imported kiel may be a grandparent, as in a daemon,
     # so it stands in for the parent only once init has adopted this process.
     parent_id = os.getppid()
-    return _process_ids[0] if parent_id == 1 else parent_id
+    return process_ids[0] if parent_id == 1 else parent_id
 
 
 def name_in_this_process(name: str, creator_pid: int) -> str:
@@ -36,7 +37,7 @@ def name_in_this_process(name: str, creator_pid: int) -> str:
 
 def process_id() -> int:
     """Like ``os.getpid()``, without the system call."""
-    return _process_ids[0]
+    return process_ids[0]
 
 
 if hasattr(os, "register_at_fork"):  # not on Windows
@@ -85,7 +86,7 @@ class LoopAffinity:
         # The loop may not be running yet.
         self.asyncio_loop: asyncio.AbstractEventLoop = loop.asyncio_loop
         self._thread = threading.current_thread()
-        self._process = process_id()
+        self.process = process_id()
 
     def is_here(self) -> bool:
         """Whether the caller runs on the owning loop, or in its thread while no loop is running."""
@@ -96,13 +97,13 @@ class LoopAffinity:
         """Whether `is_here`, in the process that created this object."""
         # Every produce() calls this, so the usual case calls no other Python function.
         try:
-            return asyncio.get_running_loop() is self.asyncio_loop and self._process == _process_ids[0]
+            return asyncio.get_running_loop() is self.asyncio_loop and self.process == process_ids[0]
         except RuntimeError:
             return not self.is_inherited() and self.is_here()
 
     def is_inherited(self) -> bool:
         """Whether this object was created before a fork, by a parent process."""
-        return self._process != process_id()
+        return self.process != process_id()
 
     def is_running_here(self) -> bool:
         """Whether the caller runs on the owning loop."""
