@@ -68,6 +68,7 @@ class UnseenFailures:
 
     def __init__(self) -> None:
         self._is_on = True
+        self._has_close_raised = False
         self.has_failed = False
         self.seen: collections.deque[Failure] = collections.deque()
         self.last_report: tuple[int, BaseException | None] | None = None
@@ -133,12 +134,16 @@ class UnseenFailures:
         related = self._take_related(origin)
         if is_flush and not own[0]:
             own = related
+        elif self._has_close_raised and not is_flush:
+            # A shutdown's close() is often followed by that of an ``async with`` block.
+            own = 0, None
         overlapped = self.last_report if self.last_report is not earlier_report else None
         if shared[0]:
             self.last_report = shared
         records, cause = max(own, shared, overlapped or shared, key=lambda each: each[0])
         if not records:
             return None
+        self._has_close_raised = self._has_close_raised or not is_flush
         return RecordsLostError(records, cause), Failure(self, cause, origin, shared[0], own[0])
 
     def _take_related(self, origin: Origin) -> tuple[int, BaseException | None]:
