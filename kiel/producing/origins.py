@@ -43,18 +43,20 @@ class _Claim:
 
 _claim: contextvars.ContextVar[_Claim | None] = contextvars.ContextVar("kiel.origin", default=None)
 _probe: contextvars.ContextVar[None] = contextvars.ContextVar("kiel.origin_probe")
+# Every produce() calls these, and a method lookup is a measurable part of that.
+_get_claim, _set_probe, _reset_probe = _claim.get, _probe.set, _probe.reset
 
 
 def current() -> Origin:
     """Return the caller's Origin."""
-    claim = _claim.get()
+    claim = _get_claim()
     if claim is not None:
         try:
-            _probe.reset(claim.token)
+            _reset_probe(claim.token)
         except ValueError, RuntimeError:  # The Token belongs to another context, which may be using it in its thread.
             pass
         else:
-            claim.token = _probe.set(None)
+            claim.token = _set_probe(None)
             return claim.origin
     # Resetting a variable to the value that it has is much faster than removing it.
     _probe.set(None)
