@@ -12,8 +12,12 @@ result, which must not cause a redelivery. Calls from ``gather`` are therefore r
 That depends on asyncio's internals. If they are not as expected, every caller counts as ``gather``. That can redeliver
 a batch that the application has received, but cannot lose one.
 
-A Future can also be abandoned without a cancellation, so a result counts as received only once it is read. Two of
-Tornado's callbacks call ``result()`` and discard the value. They are recognized by the calling frame too.
+No batch depends on that, because its list reports its own use (``offer.py``). An iterator's record, an error that
+carries a record, and the entry into an ``async with`` block cannot do so.
+
+Two of Tornado's callbacks call ``result()`` and discard the value, which would count as receiving an iterator's record.
+They are recognized by the calling frame too. One of them also matters for a list: if all of its Futures have already
+completed, a failing ``gen.multi`` reads them in its caller's context.
 """
 
 import asyncio
@@ -22,6 +26,8 @@ import weakref
 from typing import TYPE_CHECKING, Any
 
 from tornado.concurrent import Future, is_future
+
+lazy from kiel.consuming.offer import Offer
 
 if TYPE_CHECKING:
     from types import FrameType  # noqa: F401
@@ -97,15 +103,6 @@ def _runs(frame, function):
     return frame.f_code.co_name == function and frame.f_globals.get("__name__") == "asyncio.tasks"
 
 
-class Offer(object):
-    """A batch that belongs to the first of its Futures that is read. The others then return an empty list.
-
-    ``unread`` is the object that delivered it, until it is read or withdrawn, and otherwise None.
-    """
-
-    unread = None  # type: Any
-
-
 class Returnable(Future[Any]):
     """A Future that calls ``give_back()``, at most once, if a cancelled ``asyncio.gather`` discards its result.
 
@@ -173,33 +170,23 @@ class Returnable(Future[Any]):
 class Handover(Returnable):
     """A Returnable that also returns its result if the awaiting task is cancelled before it resumes.
 
-    If the result is a batch, ``offer`` is its Offer until this Future is read.
+    If the result is a batch, ``offer`` is its Offer.
     """
 
-    offer = None  # type: Optional[Offer]
+    offer: Offer | None = None
 
     def result(self):
         # type: () -> Any
-        if self.offer is not None and not is_tornado_discarding(sys._getframe(1)):
-            self.take_offer()
+        # A suspended task calls this before it resumes, even if it is about to be cancelled.
+        if self.offer is not None and not self.is_awaited and not is_tornado_discarding(sys._getframe(1)):
+            self.note_read(self.offer)
         if self._waiting_task is not None:
             self._watch_task(sys._getframe(1))
         return Future.result(self)
 
-    def take_offer(self):
-        # type: () -> None
-        """The application reads the result."""
-        offer = self.offer
-        assert offer is not None
-        self.offer = None
-        if offer.unread is None:
-            self.give_back = None
-            self._read_too_late()
-        offer.unread = None
-
-    def _read_too_late(self):
-        # type: () -> None
-        del Future.result(self)[:]
+    def note_read(self, offer: Offer, resumes_task: bool = False) -> None:
+        """The calling code reads the result."""
+        offer.note_read()
 
     def return_result(self):
         # type: () -> None
@@ -230,11 +217,12 @@ class _Awaiting(object):
 
     def __next__(self):
         future = self._future
+        was_awaited = future.is_awaited
         future.is_awaited = not future.done()
         if future.is_returned:
             raise asyncio.CancelledError()
         if future.offer is not None:  # asyncio's compiled iterator does not call result()
-            future.take_offer()
+            future.note_read(future.offer, was_awaited)
         return next(self._steps)
 
     def send(self, value):

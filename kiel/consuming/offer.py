@@ -1,0 +1,158 @@
+"""Decides which records of a batch the application has taken. Every kind of consumer acknowledges only those.
+
+1. A batch is received when the application first uses its list, or when a coroutine that has read the call's result
+   makes the topic's next call or acknowledges. Reading alone proves nothing: a wrapper may return the list to nobody.
+2. If the application has iterated over the list and stopped early, it has not taken the rest.
+3. If the task that received the batch has failed or was cancelled, it has taken nothing.
+
+A coroutine is identified by its context. That of a ``gen.coroutine``, a task or a callback is a copy, so its caller
+never sees what it has read.
+"""
+
+import contextvars
+import weakref
+from typing import Any
+
+from kiel.consuming import task_watch
+from kiel.consuming.batch_list import Batch, Progress
+from kiel.consuming.task_watch import CANCELLED, FAILED, RUNNING, TaskWatch
+
+# The number of lists of one batch that the application may discard unused before kiel warns
+MAX_DISCARDED = 3
+
+UNUSED_BATCH = (
+    "the same batch is delivered repeatedly, because no Python code uses the list that consume() returns. If you pass "
+    "it from a wrapper to compiled code, test it first with `if batch:`. If a timeout abandons each call, use "
+    "consume(timeout_ms=...) instead"
+)
+FAILED_TASK = "redelivering a whole batch, because the task that received it has failed; catch the error in that task"
+HELD_BY_OTHER_TASK = (
+    "another running task has an unacknowledged batch of %s, which this call would acknowledge; consume in one task, "
+    "or call %s in that task once its batch is handled"
+)
+
+_read_here: contextvars.ContextVar[tuple[weakref.ref[Offer], ...]] = contextvars.ContextVar("kiel.read", default=())
+
+
+class Offer:
+    """A delivered batch. Until it is received, each call returns it in a new list; the first to be used keeps it.
+
+    - ``unread`` is the object that delivered it, until it is received or withdrawn, and otherwise None
+    - ``reader`` is the task that has read the call's result, or else the one that made the call
+    """
+
+    unread: Any = None
+    reader: TaskWatch | None = None
+    is_ended = False
+    _user: TaskWatch | None = None  # the task that last used the list
+    _mark: weakref.ref[Offer] | None = None  # in the contexts that have read it
+    _unused: tuple[weakref.ref[Batch], ...] = ()
+    _keeper: weakref.ref[Batch] | None = None
+    _progress: Progress | None = None
+    _discarded = 0
+
+    # -- delivery
+
+    def new_list(self, values: list[Any]) -> list[Any]:
+        if self._keeper is not None:
+            # Another thread has just used an earlier list.
+            return []
+        batch = Batch(values)
+        batch.offer = self
+        if self._unused:
+            alive = tuple(each for each in self._unused if each() is not None)
+            self._discarded += len(self._unused) - len(alive) if self.was_read else 0
+            self._unused = alive
+        self._unused += (weakref.ref(batch),)
+        return batch
+
+    def follow(self, earlier: Offer) -> None:
+        """This record went to the same coroutine as the `earlier` one."""
+        self.reader = earlier.reader
+        self._mark = earlier._mark
+
+    @property
+    def is_ignored(self) -> bool:
+        """Whether the application keeps reading the batch, and discarding it unused."""
+        return self._discarded >= MAX_DISCARDED
+
+    @property
+    def unused_lists(self) -> int:
+        return len(self._unused)
+
+    def end_offer(self) -> None:
+        """The batch is acknowledged or given back. If it was never received, its lists become empty."""
+        if self.unread is not None:
+            self.unread = None
+            self._empty_unused()
+        self.is_ended = True
+        self._progress = None
+
+    def _empty_unused(self, keeper: Batch | None = None) -> None:
+        unused = self._unused
+        self._unused = ()
+        for reference in unused:
+            batch = reference()
+            if batch is not None and batch is not keeper:
+                list.clear(batch)
+
+    # -- the application's actions
+
+    def note_read(self) -> None:
+        """The calling coroutine reads the result of a call."""
+        self.reader = task_watch.current() or self.reader
+        self._mark = weakref.ref(self)
+        marks = [self._mark]
+        for mark in _read_here.get():
+            offer = mark()
+            if offer is not None and offer is not self and not offer.is_ended:
+                marks.append(mark)
+        _read_here.set(tuple(marks))
+
+    def receive_if_read_here(self) -> None:
+        """The calling coroutine continues with the consumer, so it has not returned the batch to nobody."""
+        if self._unused and self._mark in _read_here.get():
+            self.unread = None
+
+    def use(self, batch: Batch) -> Progress | None:
+        """The application uses one of the lists, in any thread. Return its Progress while that matters."""
+        if self._keeper is None and list.__len__(batch):
+            self._empty_unused(batch)
+            self._keeper = weakref.ref(batch)
+            self.unread = None
+            if not self.is_ended:
+                self._progress = Progress(list.__len__(batch))
+        progress = self._progress
+        if progress is None or self._keeper is None or self._keeper() is not batch:
+            return None
+        self._user = task_watch.current()
+        return progress
+
+    # -- conclusions
+
+    @property
+    def was_read(self) -> bool:
+        """Whether any code has read a call's result. Compiled code may then be using the list."""
+        return self._mark is not None
+
+    @property
+    def task_failure(self) -> str | None:
+        """FAILED or CANCELLED, if a task that received the batch has ended that way."""
+        for watch in self.reader, self._user:
+            if watch is not None and (state := watch.state) in (FAILED, CANCELLED):
+                return state
+        return None
+
+    def is_held_against(self, caller: TaskWatch | None) -> bool:
+        """Whether another running task has received the batch, and has not passed it on to the task `caller`."""
+        if caller is None or self.reader is None or caller is self.reader or caller is self._user:
+            return False
+        return self.unread is None and self.reader.state == RUNNING and self._mark not in _read_here.get()
+
+    def untaken(self, remove: bool) -> list[int]:
+        """Return the indexes of the records that a partial pass has left. With `remove`, the list loses them."""
+        progress = self._progress
+        if progress is None or self._keeper is None or not progress.may_be_partial:
+            return []
+        batch = self._keeper()
+        return [] if batch is None else progress.untaken(batch, remove)
