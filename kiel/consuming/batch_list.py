@@ -20,14 +20,14 @@ class Batch(list[Any]):
         progress = self._use()
         iterator = list.__iter__(self)
         if progress is not None:
-            progress.forward.append(iterator)
+            progress.note_iterator(progress.forward, iterator)
         return iterator
 
     def __reversed__(self) -> Iterator[Any]:
         progress = self._use()
         iterator = list.__reversed__(self)
         if progress is not None:
-            progress.backward.append(iterator)
+            progress.note_iterator(progress.backward, iterator)
         return iterator
 
     def __len__(self) -> int:
@@ -90,6 +90,7 @@ class Progress:
     """Which items of one Batch the application has taken.
 
     All of them count as taken unless it has iterated over the list. An item that it has removed counts as taken too.
+    An index is only a look at a record, unless the application indexes every one.
     """
 
     __slots__ = "forward", "backward", "indexed", "is_complete", "_count", "_original"
@@ -102,6 +103,13 @@ class Progress:
         self._count = count
         self._original: list[Any] | None = None  # the items in delivery order, once the list has been changed
 
+    def note_iterator(self, iterators: list[Iterator[Any]], iterator: Iterator[Any]) -> None:
+        iterators.append(iterator)
+        if self.indexed:
+            # Looking at the first and the last record before a loop is not a pass, even if there are no others.
+            self.is_complete = self.is_complete or len(self.indexed) == self._count > 2
+            self.indexed.clear()
+
     def note_change(self, batch: Batch) -> None:
         if self._original is None:
             self._original = list.copy(batch)
@@ -112,7 +120,9 @@ class Progress:
     def may_be_partial(self) -> bool:
         """Whether the list has iterators, and none has reached its end. Such an iterator keeps the list alive."""
         iterators = self.forward + self.backward
-        return bool(iterators) and not self.is_complete and all(map(operator.length_hint, iterators))
+        if not iterators or self.is_complete or len(self.indexed) == self._count:
+            return False
+        return all(map(operator.length_hint, iterators))
 
     def untaken(self, batch: Batch, remove: bool) -> list[int]:
         """Return the sorted indexes, in delivery order, of the records that were not taken.
@@ -129,13 +139,13 @@ class Progress:
             list.__setitem__(batch, slice(None), [each for at, each in enumerate(items) if at not in indexes])
         return sorted(indexes.values())
 
-    def _untaken_positions(self, count: int, stop_iterators: bool) -> list[int]:
+    def _untaken_positions(self, count: int, stop_iterators: bool) -> range:
         measure: Callable[[Iterator[Any]], int] = operator.length_hint
         if stop_iterators and (self._original is None or self.backward):
             measure = _exhaust
         first = count - min(map(measure, self.forward), default=count)
         end = min(map(measure, self.backward), default=count)
-        return [each for each in range(first, end) if each not in self.indexed]
+        return range(first, end)
 
     def _trace(self, items: list[Any], positions: Sequence[int]) -> dict[int, int]:
         """Return {position in the changed list: index in delivery order}, without the application's own items."""

@@ -1,7 +1,7 @@
-"""A batch that no code has read from its Future is delivered again, and never committed.
+"""The batch or record of an abandoned call is delivered again, and never committed.
 
-kiel recognizes the callbacks of ``gen.with_timeout`` and ``gen.multi`` by their frames. These tests fail on a Tornado
-where that stops working.
+For an iterator's record, kiel recognizes the callbacks of ``gen.with_timeout`` and ``gen.multi`` by their frames. These
+tests fail on a Tornado where that stops working.
 """
 
 import asyncio
@@ -539,6 +539,20 @@ async def test_record_that_was_read_is_not_repeated(monkeypatch, read, kind):
     async with member(monkeypatch) as consumer:
         start_call = call_maker(consumer, kind)
         assert [value_of(await read(start_call())) for _ in range(COUNT)] == list(range(COUNT))
+
+
+@async_test
+async def test_record_that_arrives_after_with_timeout_is_delivered_next():
+    with EmbeddedCluster(threaded=False) as cluster:
+        cluster.create_topic("t")
+        cluster.produce_many("t", range(2))
+        consumer = await member_of(cluster)
+        records = consumer.records("t")
+        call = anext(records)
+        await time_out(call)
+        await asyncio.wait([call])
+        assert (await anext(records)).value == 0
+        await consumer.close()
 
 
 @pytest.mark.parametrize("waits_first, repeated", [(False, []), (True, [0, 1])])

@@ -1,0 +1,301 @@
+"""A consumer acknowledges only the records that the application has taken."""
+
+import asyncio
+import contextlib
+import datetime
+import gc
+import itertools
+
+import msgspec
+import pytest
+from tornado import gen
+
+import kiel
+from kiel import clock
+from kiel.testing import EmbeddedCluster
+from tests.support.asyncio_loop import async_test
+from tests.support.clients import connected, member_of
+
+ALL = list(range(10))
+LONG_MS = 20000
+
+
+class Group:
+    def __init__(self, cluster, consumer):
+        self.cluster = cluster
+        self.consumer = consumer
+        self._state = cluster._store.state
+
+    def batch(self, topic="t"):
+        return self.consumer.consume(topic, timeout_ms=LONG_MS)
+
+    @gen.coroutine
+    def wrapped(self):
+        return (yield self.batch())
+
+    @property
+    def committed(self):
+        return self._state.groups["g"].offsets.get(("t", 0), (0,))[0]
+
+
+@contextlib.asynccontextmanager
+async def member(**options):
+    with EmbeddedCluster(threaded=False) as cluster:
+        for topic in "t", "other":
+            cluster.create_topic(topic)
+            cluster.produce_many(topic, ALL)
+        consumer = await member_of(cluster, topics=["t", "other"], **options)
+        try:
+            yield Group(cluster, consumer)
+        finally:
+            await consumer.close()
+
+
+def take(iterable, count):
+    return list(itertools.islice(iterable, count))
+
+
+async def ended(coroutine):
+    task = asyncio.create_task(coroutine)
+    await asyncio.gather(task, return_exceptions=True)
+
+
+@pytest.mark.parametrize("topic", ["t", None])
+@async_test
+async def test_next_call_delivers_rest_of_partial_pass(topic):
+    async with member() as group:
+        group.consumer.pause("other")
+        passes = [take(await group.consumer.consume_records(topic, timeout_ms=LONG_MS), 4) for _ in range(3)]
+        assert [[each.value for each in records] for records in passes] == [ALL[:4], ALL[4:8], ALL[8:]]
+        assert await group.consumer.consume_records(topic) == []
+    assert group.committed == 10
+
+
+@async_test
+async def test_passes_over_sorted_lists_repeat_nothing_and_commit_no_untaken_record():
+    async with member() as group:
+        taken = []
+        while len(taken) < 10:
+            batch = await group.batch()
+            assert set(taken).issuperset(range(group.consumer.acknowledged.get("t", {}).get(0, 0)))
+            batch.sort(key=lambda value: (value % 3, -value))
+            taken += take(batch, 2)
+        assert sorted(taken) == ALL and await group.consumer.consume("t") == []
+        group.consumer.acknowledge("t")
+    assert group.committed == 10
+
+
+@async_test
+async def test_seek_redelivers_records_that_were_taken_out_of_order():
+    async with member() as group:
+        take(reversed(await group.batch()), 2)
+        assert await group.batch() == ALL[:8]
+        group.consumer.seek("t", 0, 0)
+        assert await group.batch() == ALL
+
+
+@pytest.mark.parametrize("topic, committed", [("t", 10), (None, 4)])
+@async_test
+async def test_only_acknowledge_with_topic_covers_whole_batch(topic, committed):
+    async with member() as group:
+        running = iter(await group.batch())
+        take(running, 4)
+        group.consumer.acknowledge(topic)
+        assert list(running) == ALL[4:]
+    assert group.committed == committed
+
+
+@async_test
+async def test_acknowledging_close_commits_taken_records_and_ends_loop():
+    async with member() as group:
+        running = iter(await group.batch())
+        take(running, 4)
+        await group.consumer.close(acknowledge=True)
+        assert list(running) == [] and group.committed == 4
+
+
+@async_test
+async def test_rebalance_after_partial_pass_loses_and_repeats_nothing():
+    async with member() as group:
+        taken = take(await group.batch(), 4)
+        other = await member_of(group.cluster, topics=["t", "other"])
+        while not group.consumer._group.member.draining:
+            await asyncio.sleep(0.05)
+        began = clock.now()
+        while len(taken) < 10:
+            taken += itertools.chain(*await asyncio.gather(group.consumer.consume("t"), other.consume("t")))
+        await other.close()
+        assert taken == ALL and clock.now() - began < 20
+
+
+@async_test
+async def test_transaction_commits_only_taken_records():
+    async with member(autocommit=False) as group:
+        async with await connected(kiel.Producer(group.cluster.brokers, transactional_id="id")) as producer:
+            for value in await group.batch():
+                async with producer.transaction(group.consumer):
+                    producer.produce("other", value)
+                assert group.committed == value + 1
+                if value == 3:
+                    break
+            async with producer.transaction(group.consumer):
+                assert msgspec.json.decode(msgspec.json.encode(await group.batch())) == ALL[4:]
+            assert group.committed == 10
+
+
+@async_test
+async def test_batch_of_abandoned_wrapper_is_delivered_again():
+    async with member() as group:
+        call = group.wrapped()
+        with pytest.raises(TimeoutError):
+            await gen.with_timeout(datetime.timedelta(0), call)
+        await asyncio.wait([call])
+        group.consumer.acknowledge("t")
+        assert await group.batch() == ALL and call.result() == []
+
+
+@async_test
+async def test_batch_that_shield_has_copied_is_delivered_again():
+    async with member() as group:
+        await asyncio.wait([asyncio.shield(group.batch())])
+        assert await group.batch() == ALL
+
+
+@async_test
+async def test_batch_that_failing_multi_reads_in_callers_context_is_delivered_again():
+    async with member() as group:
+        call = group.batch()
+        await asyncio.wait([call])
+        failed = asyncio.Future()
+        failed.set_exception(OSError())
+        with pytest.raises(OSError):
+            await gen.multi([call, failed])
+        assert await group.batch() == ALL
+
+
+@async_test
+async def test_coroutine_that_read_result_receives_batch_without_using_it():
+    async with member() as group:
+        await group.batch()
+        await group.batch("other")
+        assert await group.consumer.consume("t") == []
+    assert group.committed == 10
+
+
+@async_test
+async def test_shutdown_waits_for_batch_in_compiled_code():
+    async with member() as group:
+        batch = await group.batch()
+        stopping = kiel.shut_down(group.consumer)
+        await asyncio.sleep(0.3)
+        assert msgspec.json.decode(msgspec.json.encode(batch)) == ALL
+        group.consumer.acknowledge("t")
+        await stopping
+    assert group.committed == 10
+
+
+@async_test
+async def test_batch_that_only_compiled_code_sees_behind_wrapper_is_reported(logbook):
+    async with member() as group:
+        for _ in range(8):
+            msgspec.json.encode(await group.wrapped())
+        assert len(logbook.expect("`if batch:`")) == 1
+
+
+@async_test
+async def test_lists_that_wait_in_a_queue_repeat_nothing_and_slow_the_loop():
+    async with member() as group:
+        waiting = [await group.wrapped() for _ in range(10)]
+        began = clock.now()
+        waiting.append(await group.wrapped())
+        assert clock.now() - began > 0.04
+        assert await asyncio.to_thread(lambda: list(itertools.chain(*waiting))) == ALL
+
+
+@pytest.mark.parametrize("error", [OSError, asyncio.CancelledError])
+@pytest.mark.parametrize("in_thread", [False, True])
+@async_test
+async def test_batch_of_dead_task_is_delivered_again(logbook, error, in_thread):
+    async with member() as group:
+
+        async def work():
+            batch = await group.batch()
+            assert (await asyncio.to_thread(list, batch) if in_thread else list(batch)) == ALL
+            raise error
+
+        await ended(work())
+        assert await group.batch() == ALL
+        if error is OSError:
+            logbook.expect("the task that received it has failed")
+
+
+@pytest.mark.parametrize("stop", [0, 1, 6])
+@async_test
+async def test_record_of_cancelled_async_for_is_delivered_again(monkeypatch, stop):
+    # An iterator then takes most records from a cursor.
+    monkeypatch.setattr(kiel.constants, "SLICE_SECONDS", 2.0)
+    async with member() as group:
+        records = group.consumer.records("t")
+
+        async def work():
+            async for record in records:
+                if record.value == stop:
+                    raise asyncio.CancelledError
+
+        await ended(work())
+        async for record in records:
+            assert record.value == stop
+            break
+
+
+@async_test
+async def test_failed_task_is_still_reported_as_never_retrieved(logbook):
+    async with member() as group:
+        reports = []
+        asyncio.get_running_loop().set_exception_handler(lambda _, context: reports.append(context["message"]))
+
+        async def work():
+            list(await group.batch())
+            raise OSError
+
+        await asyncio.wait([asyncio.create_task(work())])
+        await asyncio.sleep(0)
+        gc.collect()
+        assert reports == ["Task exception was never retrieved"]
+        assert await group.batch() == ALL
+        logbook.expect("the task that received it has failed")
+
+
+@async_test
+async def test_second_task_cannot_acknowledge_batch_of_running_task():
+    async with member() as group:
+        has_batch = asyncio.Event()
+        may_finish = asyncio.Event()
+
+        async def work():
+            assert list(await group.batch()) == ALL
+            has_batch.set()
+            await may_finish.wait()
+
+        task = asyncio.create_task(work())
+        await has_batch.wait()
+        with pytest.raises(kiel.UsageError, match="another running task"):
+            group.batch()
+        assert await group.batch("other")
+        group.consumer.acknowledge()
+        assert group.consumer.acknowledged == {"other": {0: 10}}
+        may_finish.set()
+        await task
+        assert await group.consumer.consume("t") == []
+    assert group.committed == 10
+
+
+@async_test
+async def test_task_may_pass_its_batch_on_to_a_child():
+    async with member() as group:
+        assert await group.batch() == ALL
+
+        async def work():
+            return await group.consumer.consume("t")
+
+        assert await asyncio.create_task(work()) == []

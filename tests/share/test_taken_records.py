@@ -1,0 +1,81 @@
+"""A ShareConsumer accepts only the records that the application has taken."""
+
+import asyncio
+import itertools
+
+import pytest
+from tornado import gen
+
+import kiel
+from tests.share.job_queue import collect, outcomes, scenario
+
+
+async def filled(queue):
+    await queue.producer.produce_many(queue.topic, range(6))
+    return await queue.consumer()
+
+
+def next_records(consumer):
+    return consumer.consume_records(timeout_ms=60000)
+
+
+@pytest.mark.parametrize("order", [iter, reversed])
+@scenario()
+async def test_rest_of_partial_pass_keeps_its_locks(queue, order):
+    consumer = await filled(queue)
+    taken = []
+    for _ in range(3):
+        taken += itertools.islice(order(await next_records(consumer)), 2)
+    consumer.acknowledge()
+    await consumer.commit()
+    assert sorted((each.value, each.delivery_count) for each in taken) == [(value, 1) for value in range(6)]
+    assert consumer.metrics()["consumed"][queue.topic][0]["records"] == sum(outcomes(consumer).values()) == 6
+    await queue.until_lag(0)
+
+
+@scenario()
+async def test_rejected_record_is_not_delivered_with_the_rest(queue):
+    consumer = await filled(queue)
+    records = await next_records(consumer)
+    consumer.reject(records[4])
+    assert next(iter(records)).value == 0
+    assert await consumer.consume() == [1, 2, 3, 5]
+
+
+@scenario()
+async def test_acknowledging_close_releases_untaken_records(queue):
+    consumer = await filled(queue)
+    assert len(list(itertools.islice(await next_records(consumer), 4))) == 4
+    await consumer.close(acknowledge=True)
+    assert await collect(await queue.consumer(), 2) == [(4, 2), (5, 2)]
+
+
+@scenario()
+async def test_batch_of_abandoned_wrapper_is_delivered_again(queue):
+    consumer = await filled(queue)
+
+    @gen.coroutine
+    def wrapper():
+        return (yield next_records(consumer))
+
+    await asyncio.wait([wrapper()])
+    assert await collect(consumer, 6) == [(value, 1) for value in range(6)]
+
+
+@scenario()
+async def test_batch_of_other_task_is_refused_while_it_runs_and_released_once_it_is_cancelled(queue):
+    consumer = await filled(queue)
+    has_batch = asyncio.Event()
+
+    async def work():
+        assert len(list(await next_records(consumer))) == 6
+        has_batch.set()
+        await asyncio.Future()
+
+    task = asyncio.create_task(work())
+    await has_batch.wait()
+    with pytest.raises(kiel.UsageError, match="another running task"):
+        consumer.consume()
+    task.cancel()
+    await asyncio.wait([task])
+    assert await collect(consumer, 6) == [(value, 2) for value in range(6)]
