@@ -79,7 +79,8 @@ def test_close_right_after_cancel_acknowledges_only_received_records(call):
             await until(lambda: consumer._fetcher.has_buffered("t"))
 
             async def receive():
-                received.append(await CALLS[call](consumer))
+                result = await CALLS[call](consumer)
+                received.extend(result if isinstance(result, list) else [result])
 
             task = asyncio.ensure_future(receive())
             for _ in range(iterations):
