@@ -17,21 +17,24 @@ class Batch(list[Any]):
     offer: Offer | None = None  # None in a list that the application has built with ``type(batch)(...)``
 
     def __iter__(self) -> Iterator[Any]:
-        progress = self._use()
         iterator = list.__iter__(self)
-        if progress is not None:
-            progress.note_iterator(progress.forward, iterator)
+        if self.offer is not None and (progress := self.offer.use(self)) is not None:
+            progress.forward.append(iterator)
+            if progress.indexed:
+                progress.forget_indexes()
         return iterator
 
     def __reversed__(self) -> Iterator[Any]:
         progress = self._use()
         iterator = list.__reversed__(self)
         if progress is not None:
-            progress.note_iterator(progress.backward, iterator)
+            progress.backward.append(iterator)
+            progress.forget_indexes()
         return iterator
 
     def __len__(self) -> int:
-        self._use()
+        if self.offer is not None and self.offer.unused:
+            self.offer.use(self)
         return list.__len__(self)
 
     def __getitem__(self, index: SupportsIndex | slice) -> Any:
@@ -103,12 +106,10 @@ class Progress:
         self._count = count
         self._original: list[Any] | None = None  # the items in delivery order, once the list has been changed
 
-    def note_iterator(self, iterators: list[Iterator[Any]], iterator: Iterator[Any]) -> None:
-        iterators.append(iterator)
-        if self.indexed:
-            # Looking at the first and the last record before a loop is not a pass, even if there are no others.
-            self.is_complete = self.is_complete or len(self.indexed) == self._count > 2
-            self.indexed.clear()
+    def forget_indexes(self) -> None:
+        """A loop begins. Looking at the first and the last record was not a pass, even if there are no others."""
+        self.is_complete = self.is_complete or len(self.indexed) == self._count > 2
+        self.indexed.clear()
 
     def note_change(self, batch: Batch) -> None:
         if self._original is None:
@@ -116,19 +117,16 @@ class Progress:
         # Those positions may soon have other items, as in random.shuffle().
         self.indexed.clear()
 
-    @property
-    def may_be_partial(self) -> bool:
-        """Whether the list has iterators, and none has reached its end. Such an iterator keeps the list alive."""
-        iterators = self.forward + self.backward
-        if not iterators or self.is_complete or len(self.indexed) == self._count:
-            return False
-        return all(map(operator.length_hint, iterators))
-
     def untaken(self, batch: Batch, remove: bool) -> list[int]:
         """Return the sorted indexes, in delivery order, of the records that were not taken.
 
         With `remove`, also remove them from the list, so that a loop that is still running does not get them.
         """
+        iterators = self.forward + self.backward
+        if not iterators or self.is_complete or len(self.indexed) == self._count:
+            return []
+        if not all(map(operator.length_hint, iterators)):
+            return []
         items = list.copy(batch)
         if self._original is None and len(items) != self._count:
             # Compiled code has removed items, as heapq does.

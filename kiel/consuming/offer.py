@@ -38,6 +38,7 @@ class Offer:
     """A delivered batch. Until it is received, each call returns it in a new list; the first to be used keeps it.
 
     - ``unread`` is the object that delivered it, until it is received or withdrawn, and otherwise None
+    - ``unused`` refers to its lists until one of them is used
     - ``reader`` is the task that has read the call's result, or else the one that made the call
     """
 
@@ -46,7 +47,7 @@ class Offer:
     is_ended = False
     _user: TaskWatch | None = None  # the task that last used the list
     _mark: weakref.ref[Offer] | None = None  # in the contexts that have read it
-    _unused: tuple[weakref.ref[Batch], ...] = ()
+    unused: tuple[weakref.ref[Batch], ...] = ()
     _keeper: weakref.ref[Batch] | None = None
     _progress: Progress | None = None
     _discarded = 0
@@ -59,11 +60,11 @@ class Offer:
             return []
         batch = Batch(values)
         batch.offer = self
-        if self._unused:
-            alive = tuple(each for each in self._unused if each() is not None)
-            self._discarded += len(self._unused) - len(alive) if self.was_read else 0
-            self._unused = alive
-        self._unused += (weakref.ref(batch),)
+        if self.unused:
+            alive = tuple(each for each in self.unused if each() is not None)
+            self._discarded += len(self.unused) - len(alive) if self.was_read else 0
+            self.unused = alive
+        self.unused += (weakref.ref(batch),)
         return batch
 
     def follow(self, earlier: Offer) -> None:
@@ -76,10 +77,6 @@ class Offer:
         """Whether the application keeps reading the batch, and discarding it unused."""
         return self._discarded >= MAX_DISCARDED
 
-    @property
-    def unused_lists(self) -> int:
-        return len(self._unused)
-
     def end_offer(self) -> None:
         """The batch is acknowledged or given back. If it was never received, its lists become empty."""
         if self.unread is not None:
@@ -89,8 +86,8 @@ class Offer:
         self._progress = None
 
     def _empty_unused(self, keeper: Batch | None = None) -> None:
-        unused = self._unused
-        self._unused = ()
+        unused = self.unused
+        self.unused = ()
         for reference in unused:
             batch = reference()
             if batch is not None and batch is not keeper:
@@ -111,22 +108,23 @@ class Offer:
 
     def receive_if_read_here(self) -> None:
         """The calling coroutine continues with the consumer, so it has not returned the batch to nobody."""
-        if self._unused and self._mark in _read_here.get():
+        if self.unused and self._mark in _read_here.get():
             self.unread = None
 
     def use(self, batch: Batch) -> Progress | None:
         """The application uses one of the lists, in any thread. Return its Progress while that matters."""
-        if self._keeper is None and list.__len__(batch):
-            self._empty_unused(batch)
+        if self.unused:
+            if len(self.unused) > 1:
+                self._empty_unused(batch)
+            self.unused = ()
             self._keeper = weakref.ref(batch)
             self.unread = None
             if not self.is_ended:
                 self._progress = Progress(list.__len__(batch))
-        progress = self._progress
-        if progress is None or self._keeper is None or self._keeper() is not batch:
+        elif self._keeper is None or self._keeper() is not batch:
             return None
         self._user = task_watch.current()
-        return progress
+        return self._progress
 
     # -- conclusions
 
@@ -152,7 +150,8 @@ class Offer:
     def untaken(self, remove: bool) -> list[int]:
         """Return the indexes of the records that a partial pass has left. With `remove`, the list loses them."""
         progress = self._progress
-        if progress is None or self._keeper is None or not progress.may_be_partial:
+        if progress is None or self._keeper is None:
             return []
+        # An unfinished iterator keeps its list alive.
         batch = self._keeper()
         return [] if batch is None else progress.untaken(batch, remove)
