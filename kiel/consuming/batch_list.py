@@ -68,11 +68,14 @@ class Batch(list[Any]):
 
 
 def _report(names: str, before: Callable[[Batch], object]) -> None:
-    """Make these methods of Batch call `before` first."""
+    """Make these methods of Batch call `before` first, also for a second Batch, as in ``orders + refunds``."""
 
     def reporting(inherited: Callable[..., Any]) -> Callable[..., Any]:
         def method(self: Batch, /, *arguments: Any, **options: Any) -> Any:
             before(self)
+            for each in arguments:
+                if isinstance(each, Batch):
+                    before(each)
             return inherited(self, *arguments, **options)
 
         return method

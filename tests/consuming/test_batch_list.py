@@ -52,6 +52,8 @@ WHOLE_USES = {
     "+=": extend_in_place,
     "[] +": lambda batch: [] + batch,  # noqa: RUF005
     "+ []": lambda batch: batch + [],  # noqa: RUF005
+    "batch +": lambda batch: offered([])[1] + batch,
+    "extend": lambda batch: (other := offered([])[1]).extend(batch) or list(other),
     "*": lambda batch: batch * 1,
     "slice": lambda batch: batch[:],
     "indexes": lambda batch: [batch[index] for index in range(len(batch))],

@@ -34,7 +34,6 @@ COVERED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web.py
 COVERED.update(("docs/streams.rst", text) for text in blocks.STREAMS)  # by test_web.py
 COVERED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics.py
 COVERED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test_tracing.py
-COVERED.add(("docs/integration.rst", "def store_next"))  # by test_child_tasks.py
 COVERED.update([("README.md", "def bill_orders"), ("docs/tornado.rst", "")])  # by test_tornado_guide.py
 COVERED.add(("README.md", "print(await "))  # by test_quickstart.py
 COVERED.add(("docs/share_groups.rst", ""))  # by test_share_groups.py

@@ -157,9 +157,15 @@ def test_cancelled_child_tasks_lose_no_records_on_crash_or_rebalance(trial):
         topics = ["orders", "events"]
         consumer = kiel.ManagedConsumer(member.trial.cluster.brokers, "billing", topics, max_wait_time=100)
         await consumer.connect()
-        code = recipe("docs/integration.rst", "def store_next")
+
+        async def store_next(topic):
+            await store(await consumer.consume(topic))
+
+        async def store_both():
+            await asyncio.gather(store_next("orders"), store_next("events"))
+
         while member:
-            parent = asyncio.ensure_future(member.run_block(code, consumer=consumer, store=store))
+            parent = asyncio.ensure_future(store_both())
             try:
                 await asyncio.wait([parent])
             finally:
