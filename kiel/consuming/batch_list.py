@@ -18,10 +18,11 @@ class Batch(list[Any]):
 
     def __iter__(self) -> Iterator[Any]:
         iterator = list.__iter__(self)
-        if self.offer is not None and (progress := self.offer.use(self)) is not None:
-            progress.forward.append(iterator)
-            if progress.indexed:
-                progress.forget_indexes()
+        offer = self.offer
+        if offer is not None and (iterators := offer.use(self)) is not None:
+            iterators.append(iterator)
+            if offer.progress is not None:
+                offer.progress.forget_indexes()
         return iterator
 
     def __reversed__(self) -> Iterator[Any]:
@@ -54,7 +55,7 @@ class Batch(list[Any]):
         return list, (self.copy(),)
 
     def _use(self) -> Progress | None:
-        return None if self.offer is None else self.offer.use(self)
+        return None if self.offer is None else self.offer.progress_of(self)
 
     def _take_all(self) -> None:
         progress = self._use()
@@ -101,8 +102,8 @@ class Progress:
 
     __slots__ = "forward", "backward", "indexed", "is_complete", "_count", "_original"
 
-    def __init__(self, count: int) -> None:
-        self.forward: list[Iterator[Any]] = []
+    def __init__(self, count: int, forward: list[Iterator[Any]]) -> None:
+        self.forward = forward
         self.backward: list[Iterator[Any]] = []
         self.indexed: set[int] = set()
         self.is_complete = False

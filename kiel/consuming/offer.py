@@ -11,6 +11,8 @@ never sees what it has read.
 
 import contextvars
 import weakref
+from collections.abc import Iterator
+from operator import length_hint
 from typing import Any
 
 from kiel.consuming import task_watch
@@ -39,18 +41,20 @@ class Offer:
 
     - ``unread`` is the object that delivered it, until it is received or withdrawn, and otherwise None
     - ``unused`` refers to its lists until one of them is used
+    - ``progress`` is None until the application does more with the list than test it and iterate to its end
     - ``reader`` is the task that has read the call's result, or else the one that made the call
     """
 
-    unread: Any = None
-    reader: TaskWatch | None = None
-    is_ended = False
-    _user: TaskWatch | None = None  # the task that last used the list
-    _mark: weakref.ref[Offer] | None = None  # in the contexts that have read it
-    unused: tuple[weakref.ref[Batch], ...] = ()
-    _keeper: weakref.ref[Batch] | None = None
-    _progress: Progress | None = None
-    _discarded = 0
+    def __init__(self) -> None:
+        self.unread: Any = None
+        self.unused: tuple[weakref.ref[Batch], ...] = ()
+        self.progress: Progress | None = None
+        self.reader: TaskWatch | None = None
+        self._user: TaskWatch | None = None  # the task that last used the list
+        self._mark: weakref.ref[Offer] | None = None  # in the contexts that have read it
+        self._keeper: weakref.ref[Batch] | None = None
+        self._iterators: list[Iterator[Any]] | None = []  # None once the batch has ended
+        self._count = self._discarded = 0
 
     # -- delivery
 
@@ -60,6 +64,7 @@ class Offer:
             return []
         batch = Batch(values)
         batch.offer = self
+        self._count = len(values)
         if self.unused:
             alive = tuple(each for each in self.unused if each() is not None)
             self._discarded += len(self.unused) - len(alive) if self.was_read else 0
@@ -82,8 +87,7 @@ class Offer:
         if self.unread is not None:
             self.unread = None
             self._empty_unused()
-        self.is_ended = True
-        self._progress = None
+        self._iterators = self.progress = None
 
     def _empty_unused(self, keeper: Batch | None = None) -> None:
         unused = self.unused
@@ -99,34 +103,46 @@ class Offer:
         """The calling coroutine reads the result of a call."""
         self.reader = task_watch.current() or self.reader
         self._mark = weakref.ref(self)
-        marks = [self._mark]
+        marks: tuple[weakref.ref[Offer], ...] = (self._mark,)
         for mark in _read_here.get():
             offer = mark()
-            if offer is not None and offer is not self and not offer.is_ended:
-                marks.append(mark)
-        _read_here.set(tuple(marks))
+            if offer is not None and offer._iterators is not None and offer is not self:
+                marks += (mark,)
+        _read_here.set(marks)
 
     def receive_if_read_here(self) -> None:
         """The calling coroutine continues with the consumer, so it has not returned the batch to nobody."""
         if self.unused and self._mark in _read_here.get():
             self.unread = None
 
-    def use(self, batch: Batch) -> Progress | None:
-        """The application uses one of the lists, in any thread. Return its Progress while that matters."""
+    def use(self, batch: Batch) -> list[Iterator[Any]] | None:
+        """The application uses one of the lists, in any thread. Return its iterators while they matter."""
         if self.unused:
             if len(self.unused) > 1:
                 self._empty_unused(batch)
             self.unused = ()
             self._keeper = weakref.ref(batch)
             self.unread = None
-            if not self.is_ended:
-                self._progress = Progress(list.__len__(batch))
         elif self._keeper is None or self._keeper() is not batch:
             return None
         self._user = task_watch.current()
-        return self._progress
+        return self._iterators
+
+    def progress_of(self, batch: Batch) -> Progress | None:
+        """Like ``use``, but return the list's Progress."""
+        iterators = self.use(batch)
+        if iterators is None:
+            return None
+        progress = self.progress = self.progress or Progress(self._count, iterators)
+        return progress
 
     # -- conclusions
+
+    def is_finished_by(self, caller: TaskWatch | None) -> bool:
+        """Whether this is the usual case: the calling task has received the batch, and has taken all of it."""
+        if self.unread is not None or self.progress is not None or not self.reader is self._user is caller:
+            return False
+        return not self._iterators or not length_hint(self._iterators[0])
 
     @property
     def was_read(self) -> bool:
@@ -149,9 +165,9 @@ class Offer:
 
     def untaken(self, remove: bool) -> list[int]:
         """Return the indexes of the records that a partial pass has left. With `remove`, the list loses them."""
-        progress = self._progress
-        if progress is None or self._keeper is None:
+        if self._iterators is None or self._keeper is None:
             return []
+        progress = self.progress or Progress(self._count, self._iterators)
         # An unfinished iterator keeps its list alive.
         batch = self._keeper()
         return [] if batch is None else progress.untaken(batch, remove)
