@@ -41,6 +41,7 @@ class Offer:
 
     - ``unread`` is the object that delivered it, until it is received or withdrawn, and otherwise None
     - ``unused`` refers to its lists until one of them is used
+    - ``iterators`` are the forward iterators over the used list
     - ``progress`` is None until the application does more with the list than test it and iterate to its end
     - ``reader`` is the task that has read the call's result, or else the one that made the call
     """
@@ -53,7 +54,7 @@ class Offer:
         self._user: TaskWatch | None = None  # the task that last used the list
         self._mark: weakref.ref[Offer] | None = None  # in the contexts that have read it
         self._keeper: weakref.ref[Batch] | None = None
-        self._iterators: list[Iterator[Any]] | None = []  # None once the batch has ended
+        self.iterators: list[Iterator[Any]] | None = []  # None once the batch has ended
         self._count = self._discarded = 0
 
     # -- delivery
@@ -87,7 +88,7 @@ class Offer:
         if self.unread is not None:
             self.unread = None
             self._empty_unused()
-        self._iterators = self.progress = None
+        self.iterators = self.progress = None
 
     def _empty_unused(self, keeper: Batch | None = None) -> None:
         unused = self.unused
@@ -106,7 +107,7 @@ class Offer:
         marks: tuple[weakref.ref[Offer], ...] = (self._mark,)
         for mark in _read_here.get():
             offer = mark()
-            if offer is not None and offer._iterators is not None and offer is not self:
+            if offer is not None and offer.iterators is not None and offer is not self:
                 marks += (mark,)
         _read_here.set(marks)
 
@@ -126,7 +127,7 @@ class Offer:
         elif self._keeper is None or self._keeper() is not batch:
             return None
         self._user = task_watch.current()
-        return self._iterators
+        return self.iterators
 
     def progress_of(self, batch: Batch) -> Progress | None:
         """Like ``use``, but return the list's Progress."""
@@ -142,7 +143,7 @@ class Offer:
         """Whether this is the usual case: the calling task has received the batch, and has taken all of it."""
         if self.unread is not None or self.progress is not None or not self.reader is self._user is caller:
             return False
-        return not self._iterators or not length_hint(self._iterators[0])
+        return not self.iterators or not length_hint(self.iterators[0])
 
     @property
     def was_read(self) -> bool:
@@ -165,9 +166,9 @@ class Offer:
 
     def untaken(self, remove: bool) -> list[int]:
         """Return the indexes of the records that a partial pass has left. With `remove`, the list loses them."""
-        if self._iterators is None or self._keeper is None:
+        if self.iterators is None or self._keeper is None:
             return []
-        progress = self.progress or Progress(self._count, self._iterators)
+        progress = self.progress or Progress(self._count, self.iterators)
         # An unfinished iterator keeps its list alive.
         batch = self._keeper()
         return [] if batch is None else progress.untaken(batch, remove)
