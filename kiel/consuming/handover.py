@@ -190,8 +190,9 @@ class Handover(Returnable):
 
     def return_result(self):
         # type: () -> None
-        # Another Future's reader may be handling the batch.
-        if self.offer is None or self.offer.unread is not None:
+        # Another Future's reader may be handling the batch. A done-callback that has looked at this list is not.
+        offer = self.offer
+        if offer is None or offer.unread is not None or offer.is_kept_in(Future.result(self)):
             self.offer = None
             Returnable.return_result(self)
 

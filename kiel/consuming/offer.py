@@ -145,6 +145,10 @@ class Offer:
             return False
         return not self.iterators or not length_hint(self.iterators[0])
 
+    def is_kept_in(self, result: object) -> bool:
+        """Whether `result` is the list that was used."""
+        return self._keeper is not None and self._keeper() is result
+
     @property
     def was_read(self) -> bool:
         """Whether any code has read a call's result. Compiled code may then be using the list."""

@@ -155,6 +155,20 @@ async def test_batch_of_abandoned_wrapper_is_delivered_again():
 
 
 @async_test
+async def test_batch_of_cancelled_caller_is_delivered_again_although_a_callback_has_measured_it():
+    async with member() as group:
+        call = group.batch()
+
+        async def work():
+            await call
+
+        task = asyncio.create_task(work())
+        call.add_done_callback(lambda _: len(call.result()) and task.cancel())
+        await asyncio.wait([task])
+        assert task.cancelled() and await group.batch() == ALL
+
+
+@async_test
 async def test_batch_that_shield_has_copied_is_delivered_again():
     async with member() as group:
         await asyncio.wait([asyncio.shield(group.batch())])
