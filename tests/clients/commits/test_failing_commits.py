@@ -120,7 +120,8 @@ def test_copied_class_reports_its_commits(cluster, logbook):
         consumer.assigned = {"orders": [0]}
         cluster.push_errors("offset_commit", [DENIED] * 10000)
         async with consumer:
-            await until(lambda: consumer.consume("orders"), accept=lambda _: "refused" in consumer.health())
+            while "refused" not in consumer.health():
+                list(await consumer.consume("orders"))
             cluster.clear_errors("offset_commit")
             await consumer.consume("orders")
             assert "refused" not in consumer.health()
