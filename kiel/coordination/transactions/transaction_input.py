@@ -144,7 +144,8 @@ class TransactionInput:
             self._check_unambiguous()
         self._loops.acknowledge(self._claimed)
         for topic in self._claimed.difference(self._assignment.loops):
-            self._consumer.acknowledge(topic)
+            if not self._assignment.acknowledge_taken(topic):
+                self._consumer.acknowledge(topic)
         pending = self._group.offsets.uncommitted()
         topics = {topic for topic, _ in pending}
         # Otherwise a batch that another task has acknowledged is finished, and that task may never commit it.
