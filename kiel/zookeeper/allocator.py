@@ -68,10 +68,15 @@ _Failure = collections.namedtuple("_Failure", "error is_retriable")
 
 
 class _Allocation(dict):
-    """An unassigned topic has no key, and gives an empty list."""
+    """An unassigned topic has no key, and gives an empty list. ``allocator`` lets a consumer hand over partitions."""
+
+    allocator = None
 
     def __missing__(self, topic):
         return []
+
+    def __reduce_ex__(self, _):
+        return _Allocation, (dict(self),)
 
 
 class PartitionAllocator(object):
@@ -115,6 +120,7 @@ class PartitionAllocator(object):
         self._allocated = frozenset()  # the value of ``partitions`` from which ``places`` was computed
         self.on_rebalance, self._error_callback = on_rebalance or (lambda: None), on_error
         self._attach(None, None)
+        self.handovers = []  # the AllocatorHandover of each BaseConsumer subclass that returns ``allocation``
         self._callbacks = set()  # asyncio keeps only weak references to running tasks
         self._topics = topics
         self._reading = []
@@ -280,10 +286,13 @@ class PartitionAllocator(object):
         """The partitions assigned to this member, as {topic: [numbers]}.
 
         Empty while ZooKeeper has not responded for the session timeout, since other members may own them. ``places``
-        keeps the assignment, which is restored if the session has survived.
+        keeps the assignment, which is restored if the session has survived. A revoked partition stays until the
+        consumer that returns this value from its own ``allocation`` has handed it over.
         """
         found = _Allocation()
-        for topic, number in sorted(self.places if self.link.session.state != "silent" else ()):
+        found.allocator = self
+        tps = self.places.union(*[each.retained for each in self.handovers])
+        for topic, number in sorted(tps if self.link.session.state != "silent" else ()):
             found.setdefault(topic, []).append(number)
         return found
 
@@ -388,6 +397,8 @@ class PartitionAllocator(object):
         self._consumer_callbacks = self._guarded("on_rebalance", on_rebalance), self._guarded("on_error", on_error)
 
     def _on_rebalance(self):
+        for handover in self.handovers:
+            handover.changed()
         self._consumer_callbacks[0]()
         self._guarded("on_rebalance", self.on_rebalance)()
 
