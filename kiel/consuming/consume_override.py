@@ -60,6 +60,7 @@ class ConsumeOverride:
     def __init__(self, consumer: Consumer, assignment: Assignment) -> None:
         self._consumer = consumer
         self._assignment = assignment
+        self.is_installed = False
         self._calls: dict[str, _Call] = {}  # each topic's latest call that has read ``offsets``
         self._stored: Positions = {}  # what that call has read
         self._dropped: dict[TP, _Unstored] = {}
@@ -69,6 +70,7 @@ class ConsumeOverride:
         for name in "consume", "consume_records":
             if self._assignment.overrides.has(name) and name not in vars(self._consumer):
                 setattr(self._consumer, name, self._wrap(name))
+                self.is_installed = True
         self._assignment.on_topic_recreated.append(self.forget)
 
     # -- calls

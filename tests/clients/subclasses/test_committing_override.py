@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 
 import pytest
 from tornado import gen
@@ -100,6 +101,21 @@ async def test_offsets_outside_the_override_include_the_batch(cluster, kind):
         await consumer.commit_offsets("t")
         assert await committed(cluster) == 4
         await waiting
+
+
+@pytest.mark.parametrize("commits_outside", [False, True])
+@pytest.mark.parametrize("taken", [0, 3])
+@async_test
+async def test_commit_passes_no_record_that_is_redelivered(cluster, taken, commits_outside):
+    async with await own_consumer(cluster) as consumer:
+        batch = await consumer.consume("t")
+        if taken:
+            assert list(itertools.islice(batch, taken)) == [0, 1, 2]
+        if commits_outside:
+            await consumer.commit_offsets("t")
+            assert await committed(cluster) == taken
+        assert await consumer.consume("t") == list(range(taken, 10))
+        assert await committed(cluster) == taken
 
 
 @pytest.mark.parametrize("is_waiting", [False, True])
