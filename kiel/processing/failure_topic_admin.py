@@ -90,7 +90,9 @@ def _number(configs: Mapping[str, Config], name: str) -> int | None:
 
 def _retention(configs: Mapping[str, Config]) -> float | None:
     """Return how many ms a topic keeps records, or None if that is unknown."""
-    if CLEANUP_POLICY in configs and configs[CLEANUP_POLICY].value == "compact":
+    policy = configs[CLEANUP_POLICY].value if CLEANUP_POLICY in configs else None
+    # retention.ms applies only with "delete". The policy may be empty.
+    if policy is not None and "delete" not in policy:
         return math.inf
     ms = _number(configs, RETENTION_MS)
     return math.inf if ms is not None and not 0 <= ms < 2**62 else ms
