@@ -112,7 +112,7 @@ def test_latest_record_decides_for_a_key_in_several_partitions(cluster, logbook)
 
 
 @deserializers
-def test_undecodable_key_fails_readiness_until_its_tombstone(cluster, logbook, options):
+def test_undecodable_key_is_counted_until_its_tombstone(cluster, logbook, options):
     async def main():
         write(cluster, tea=1)
         cluster.produce("events", 2)
@@ -120,12 +120,11 @@ def test_undecodable_key_fails_readiness_until_its_tombstone(cluster, logbook, o
             assert (table.health()["skipped"], check_health([table])["problems"]) == (1, [])
             cluster.produce("events", 3, key=b"\xff")
             await table.catch_up()
-            (problem,) = check_health([table])["problems"]
-            assert "1 undecodable keys" in problem
-            assert (table, check_health([table], "alive")["problems"]) == ({"tea": 1}, [])
+            assert table.health()["undecodable_keys"] == 1
+            assert (table, check_health([table])["problems"]) == ({"tea": 1}, [])
             cluster.produce("events", None, key=b"\xff")
             await table.catch_up()
-            assert check_health([table])["problems"] == []
+            assert table.health()["undecodable_keys"] == 0
 
     run(main())
     logbook.expect("the Table skips")
@@ -140,7 +139,7 @@ def test_retention_removes_invalid_records(cluster, logbook):
             assert (table.health()["invalid_values"], table.health()["undecodable_keys"]) == (1, 1)
             await admin.delete_records({"events": {0: 2}})
             await table.catch_up()
-            assert (table, check_health([table])["problems"]) == ({"coffee": 2}, [])
+            assert (table, table.health()["undecodable_keys"]) == ({"coffee": 2}, 0)
 
     run(main())
     logbook.expect("the Table skips")
