@@ -165,6 +165,12 @@ class FailureTopicAdmin:
         """Return the names of all topics in the cluster."""
         return await self._admin.list_topics()
 
+    async def list_at_two_brokers(self) -> set[str]:
+        """Return the topics that either of two brokers lists. An isolated or starting broker omits the newer ones."""
+        # Consecutive requests go to different brokers.
+        requests = [self.list() for _ in range(2 if len(self._admin.cluster.brokers) > 1 else 1)]
+        return set().union(*await asyncio.gather(*requests))
+
     async def find(self, names: Iterable[str], needed: Mapping[str, int]) -> dict[str, int]:
         """Return {name: partition count} for those of `names` that exist, without creating any.
 

@@ -10,6 +10,7 @@ A record that only follows an older one of its key has no delay of its own.
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from kiel import clock
 from kiel.processing.failure_producer import FailureProducer
 from kiel.processing.failure_topic_admin import TopicSpec
 from kiel.processing.failure_topic_names import REPLAY_DELAY, FailureTopicNames
@@ -31,6 +32,9 @@ OWN = frozenset((TOPIC, OFFSET, TIMESTAMP, ATTEMPTS, GROUP, ERROR, SENT_FROM))
 
 # The ERROR header keeps this much of the error.
 ERROR_CHARACTERS = 512
+
+# How often to look for the topics of former delays again, in case both brokers had outdated metadata
+LIST_SECONDS = 300.0
 
 
 def headers_of(
@@ -132,6 +136,7 @@ class RetryTopics:
         self._subscribed = subscribed
         # {source topic: {name: delay}}, including the replay topic and former delays
         self._candidates: dict[str, dict[str, int]] = {}
+        self._list_at = clock.now() + LIST_SECONDS
 
     def check_names(self, topics: Collection[str], delays: Iterable[int] = ()) -> None:
         """Raise ConfigurationError if source topics would share a retry topic, for a configured delay or `delays`."""
@@ -147,10 +152,12 @@ class RetryTopics:
         name_of = self._names.retry
         if not admin.has_headers:
             return {topic: {} for topic in highest}
-        if is_new or any(topic not in self._candidates for topic in highest):
-            self._candidates.update(self._names.retry_topics(highest, await admin.list()))
-            for topic in highest:
-                self._candidates[topic].update({name_of(topic, each): each for each in (REPLAY_DELAY, *self._delays)})
+        is_due = not is_new and clock.now() >= self._list_at
+        listed: set[str] = set()
+        if is_new or is_due or any(topic not in self._candidates for topic in highest):
+            listed = await self._list_candidates(highest)
+        if is_due:
+            self._list_at = clock.now() + LIST_SECONDS
         # A topic may be unsubscribed during the requests.
         candidates = {topic: self._candidates[topic] for topic in highest}
         specs = [
@@ -160,12 +167,24 @@ class RetryTopics:
         ]
         await admin.prepare(specs)
         delays = {name: delay for topic in highest for name, delay in candidates[topic].items()}
-        counts = await admin.find(delays, {spec.name: spec.partitions for spec in specs})
+        needed = {spec.name: spec.partitions for spec in specs}
+        counts = await admin.find(delays, needed)
+        if not listed.issubset(counts):
+            # The broker that omitted a topic may have answered. The next refresh goes to another one.
+            counts = await admin.find(delays, needed)
         self.check_names(self._subscribed(), (delays[name] for name in counts))
         return {
             topic: {name: (delay, counts[name]) for name, delay in candidates[topic].items() if name in counts}
             for topic in highest
         }
+
+    async def _list_candidates(self, topics: Collection[str]) -> set[str]:
+        """Add the possible retry topics of these source topics, and return the names of those that a broker lists."""
+        found = self._names.retry_topics(topics, await self._topics.admin.list_at_two_brokers())
+        for topic, listed in found.items():
+            own = {self._names.retry(topic, delay): delay for delay in (REPLAY_DELAY, *self._delays)}
+            self._candidates[topic] = self._candidates.get(topic, {}) | listed | own
+        return set().union(*found.values())
 
     def forget(self, topic: str) -> list[str]:
         """Forget an unsubscribed topic, and return the names of its retry topics."""

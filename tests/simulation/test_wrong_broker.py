@@ -7,12 +7,14 @@ import types
 import pytest
 
 import kiel
+from kiel.processing.retry_topics import LIST_SECONDS
 from kiel.protocol.coordinator import GROUP as GROUP_KEY
 from kiel.testing.state.errors import InjectedError, codes
 from tests.programs.servers import BROKERS, GROUP, ZK_HOSTS
 from tests.simulation import checks
 from tests.simulation.broker import PORT
 from tests.simulation.checks import wrong_broker
+from tests.simulation.faults.scope import registered
 from tests.simulation.faults.wrong_broker import isolate, misrouted
 from tests.simulation.history import FAULT, Condition, History
 from tests.support.failover_clients import CLIENTS, COORDINATOR, LEADER, TOPIC, assign_roles
@@ -129,6 +131,66 @@ def test_isolated_leader_does_not_hide_a_waiting_retry(logbook):
         handled = []
         async with member(addresses[0], handled.append):
             await until(lambda: handled)
+
+    simulate(main, brokers=3)
+    logbook.expect("retry topic")
+
+
+async def fail_into_retry_topic(world):
+    """Leave a record with the key b"key" in the retry topic of a 5 s delay."""
+
+    def fail(record):
+        raise ValueError("not yet")
+
+    cluster = world.cluster
+    cluster.append(TOPIC, 0, [b"1:"], key=b"key")
+    async with kiel.ManagedConsumer(BROKERS, GROUP, [TOPIC], deserializer=bytes) as consumer:
+        running = consumer.process(fail, max_attempts=1, retry_later_ms=[5000])
+        await until(lambda: cluster.read_topic(f"retry.{GROUP}.{TOPIC}.5s"))
+    await running
+
+
+def omitting_retry_topics(world, broker_ids):
+    """These brokers have metadata from before the retry topics were created, as isolated ones do."""
+
+    def omit(channel, call, response):
+        if call.api == "metadata" and channel.broker.node_id in broker_ids:
+            response.topics = [each for each in response.topics if not each.name.startswith("retry.")]
+
+    return registered(world.cluster.on_response, omit)
+
+
+@pytest.mark.parametrize("outdated", [1, 2, 3])
+def test_outdated_broker_does_not_hide_the_retry_topic_of_a_removed_delay(outdated, logbook):
+    """The new owner must find the topic before it handles a later record of the same key."""
+
+    async def main(world):
+        await fail_into_retry_topic(world)
+        world.cluster.append(TOPIC, 0, [b"2:"], key=b"key")
+        handled = []
+        with omitting_retry_topics(world, [outdated]):
+            async with kiel.ManagedConsumer(BROKERS, GROUP, [TOPIC], deserializer=bytes) as consumer:
+                running = consumer.process(lambda record: handled.append(record.value), retry_later_ms=[])
+                await asyncio.wait_for(until(lambda: len(handled) == 2), ISOLATION_SECONDS)
+        await running
+        assert handled == [b"1:", b"2:"]
+
+    simulate(main, brokers=3)
+    logbook.expect("retry topic")
+
+
+def test_retry_topic_that_every_broker_omitted_is_found_later(logbook):
+    async def main(world):
+        await fail_into_retry_topic(world)
+        handled = []
+        async with kiel.ManagedConsumer(BROKERS, GROUP, [TOPIC], deserializer=bytes) as consumer:
+            with omitting_retry_topics(world, [1, 2, 3]):
+                running = consumer.process(lambda record: handled.append(record.value), retry_later_ms=[])
+                await asyncio.sleep(ISOLATION_SECONDS)
+            assert handled == []
+            await asyncio.sleep(LIST_SECONDS)
+        await running
+        assert handled == [b"1:"]
 
     simulate(main, brokers=3)
     logbook.expect("retry topic")
