@@ -41,6 +41,8 @@ _KAFKA_2_0 = dict(_KAFKA_2_4, produce=6, fetch=8, offset=3, metadata=6, offset_c
 _KAFKA_2_0.update(group_coordinator=2, join_group=3, sync_group=2, leave_group=2, api_versions=2, init_producer_id=1)
 _KAFKA_2_0.update(offset_for_leader_epoch=1, txn_offset_commit=1)
 _KAFKA_0_10 = dict(_KAFKA_2_0, produce=2, fetch=3, offset=1, metadata=2, api_versions=0, init_producer_id=None)
+_KAFKA_0_10.update(offset_commit=2, offset_fetch=2, group_coordinator=0, offset_for_leader_epoch=None)
+_KAFKA_0_10.update(join_group=1, sync_group=0, heartbeat=0, leave_group=0)
 
 # {release: (highest API versions, finalized features)}
 RELEASES = {

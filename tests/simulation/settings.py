@@ -57,6 +57,11 @@ class Settings:
         return self.kafka != "0.10"
 
     @property
+    def is_before_2_1(self):
+        """Such brokers have no leader epochs in fetches, no static members and no zstd, and expire idle offsets."""
+        return self.kafka in ("2.0", "0.10")
+
+    @property
     def is_idempotent(self):
         is_enabled = self.producer.get("enable_idempotence", True) and self.producer.get("required_acks", -1) == -1
         return is_enabled and self.has_record_batches
@@ -68,6 +73,8 @@ def choose(seed):
     name = _choose_workload(seed, source)
     workload = WORKLOADS[name]
     kafka = pick(workload.releases)
+    if random.Random(f"{seed} old brokers").random() < workload.old_broker_share:
+        kafka = "0.10"
     possible_faults = [each for each in FAULTS if each not in (*workload.excluded_faults, *OPTIONAL_FAULTS)]
     possible_faults += workload.extra_faults + workload.favoured_faults * FAVOUR
     count = min(len(possible_faults), pick([0, 1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 8]))
@@ -193,6 +200,6 @@ def _draw_from_ranges(settings, source, fixed):
         # The manual asks for this. Each record above the limit then takes its whole delivery timeout to fail.
         producer["batch_bytes"] = min(producer["batch_bytes"], settings.producer["batch_bytes"])
         del producer["delivery_timeout_ms"]
-    if producer["compression"] == "zstd" and settings.kafka in ("2.0", "0.10"):
+    if producer["compression"] == "zstd" and settings.is_before_2_1:
         producer["compression"] = "gzip"
     settings.producer.update(producer)

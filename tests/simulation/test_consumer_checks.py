@@ -50,6 +50,30 @@ def test_acknowledged_offset_must_be_safe_to_commit(script, expected):
     assert kinds(commits.commits_cover_only_acknowledged_records, history_of(script)) == expected
 
 
+# Each application has received a batch of the records 0 to 2, unless it has abandoned its wrapper.
+BATCH = "a started, a delivered 0, a delivered 1, a delivered 2"
+EARLY_STOP = f"{BATCH}, a acknowledged 0, a given_back 1"
+LOST_TASK = f"{BATCH}, a given_back 0"
+ABANDONED_WRAPPER = "a started"
+
+
+@pytest.mark.parametrize("script, taken", [(EARLY_STOP, 1), (LOST_TASK, 0), (ABANDONED_WRAPPER, 0)])
+def test_consumer_must_resume_after_the_taken_records(script, taken):
+    def violations(check_function, step):
+        return kinds(check_function, history_of(f"{script}, {step}"))
+
+    covering, following = commits.commits_cover_only_acknowledged_records, deliveries.deliveries_follow_the_position
+    assert violations(covering, f"a stored {taken}") == []
+    assert violations(covering, f"a stored {taken + 1}") == ["commit passed an unhandled record"]
+    assert violations(following, f"a delivered {taken}") == []
+    assert violations(following, f"a delivered {taken + 1}") == ["record skipped"]
+
+
+def test_record_at_which_a_loop_stopped_must_not_be_repeated():
+    history = history_of(f"{EARLY_STOP}, a delivered 0")
+    assert kinds(deliveries.deliveries_follow_the_position, history) == ["record repeated"]
+
+
 def test_commit_must_not_pass_a_held_record():
     history = history_of("a acknowledged 0, a acknowledged 2, a stored 3")
     history.undecodable_until = {1: 1.0}

@@ -47,6 +47,7 @@ def _describe(partition, event):
 def commits_cover_only_acknowledged_records(history):
     """No commit passes a record that the application has not received and acknowledged, such as a held or unread one.
 
+    Nor does it pass the rest of an unfinished pass, or the batch of an abandoned wrapper or of a failed task.
     A seek or an offset reset acknowledges the records before it. No fault is exempt.
     """
     for partition in partitions(history):

@@ -126,7 +126,7 @@ async def unclean_election(world, random):
     topic, partition = world.some_partition(random)
     log = cluster.state.log(topic, partition)
     # Consumers detect log truncation from Kafka 2.4.
-    if log.batches and cluster.state.live_brokers() and world.settings.kafka != "2.0":
+    if log.batches and cluster.state.live_brokers() and not world.settings.is_before_2_1:
         cluster.truncate(topic, partition, random.randint(1, min(4, len(log.batches))))
         live = [each.node_id for each in cluster.state.live_brokers()]
         others = [each for each in live if each != cluster.state.topics[topic][partition]]

@@ -35,7 +35,7 @@ class Workload:
     A seed picks one of ``releases`` and of ``fault_seconds``. It picks ``favoured_faults`` more often than others, and
     ``extra_faults`` as often. If the workload ``is_varied``, its settings come from ``setting_ranges``. Its
     ``fixed_settings`` keep their short values. It takes no seeds from the workloads that it ``spares``.
-    ``mild_share`` is the probability of ``Settings.is_mild``.
+    ``mild_share`` is the probability of ``Settings.is_mild``, and ``old_broker_share`` that of Kafka 0.10 instead.
     """
 
     run: Callable
@@ -50,6 +50,7 @@ class Workload:
     fixed_settings: tuple = ()
     spares: tuple = ()
     mild_share: float = 0
+    old_broker_share: float = 0
 
 
 # Consumers have no guarantee for a log that is replaced under their offsets.
@@ -93,6 +94,7 @@ WORKLOADS = {
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("unclean_election", "freeze", "silent_coordinator"),
         mild_share=0.4,
+        old_broker_share=0.1,
         # A group needs a few seconds to form, and again after each fault.
         fault_seconds=(10, 10, 14),
     ),
@@ -105,6 +107,7 @@ WORKLOADS = {
         excluded_faults=_LOG_REPLACEMENTS + _PRODUCER_FAULTS,
         favoured_faults=("unclean_election", "freeze"),
         mild_share=0.3,
+        old_broker_share=0.25,
         fault_seconds=(10, 10, 14),
     ),
     "single": Workload(
@@ -116,6 +119,7 @@ WORKLOADS = {
         is_varied=True,
         excluded_faults=(*_LOG_REPLACEMENTS, *_PRODUCER_FAULTS, "coordinator_move"),
         favoured_faults=("unclean_election", "leader_move"),
+        old_broker_share=0.2,
     ),
     # Kafka cannot fence the group members of a transaction before 2.5.
     "transform": Workload(

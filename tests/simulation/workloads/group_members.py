@@ -58,6 +58,7 @@ CALLBACK_STORE = "post_rebalance_callback with its own store"
 
 situations.logged("a commit raced with a rebalance", "CommitFailedError")
 MIXED_CALLS = situations.declare("a call for any topic ran while a named topic had an unacknowledged batch")
+CLOSED_IN_MID_BATCH = situations.declare("close(acknowledge=True) followed a loop that had stopped early")
 READY = situations.declare("a group member waited until it was ready")
 STATIC_RESTART = situations.declare("a static member restarted")
 
@@ -264,7 +265,6 @@ class Member(PollLoops):
         has_fatal_errors = settings["on_error"] == "raise" or settings["auto_offset_reset"] == "none"
         allows_handlers = way == AUTOMATIC and not (has_fatal_errors or self._has_one_loop)
         self._has_handlers = allows_handlers and self.world.random("handlers").random() < 0.5
-        self._is_mixing_calls = False
         self._announcements = Announcements(process)
         self.may_seek_starting = way == INHERITED_STEPS
 
@@ -330,25 +330,25 @@ class Member(PollLoops):
         return self.process.stopping.done() or self._announcements.partitions == self.process.granted
 
     def loses_idle_offsets(self):
-        return self.world.settings.kafka == "2.0" or self.world.settings.assignor == "KIP-848"
+        return self.world.settings.is_before_2_1 or self.world.settings.assignor == "KIP-848"
 
     async def poll(self, topic):
         """A loop over all topics sometimes names one, and holds that batch through a call for any other."""
         if topic is not None and self._has_handlers:
             return await self.consume_until_closed(topic)
-        if topic is not None or len(self._topics) < 2 or not self.is_unlucky(0.03):
+        if topic is not None or len(self._topics) < 2 or self.has_left_records(None) or not self.is_unlucky(0.03):
             return await super().poll(topic)
         named = self.random.choice(self._topics)
         self.acknowledge(None)
         try:
-            with overridden(self, "_is_mixing_calls", True):
+            with overridden(self, "is_mixing_calls", True):
                 await self.take_batch(named)
         finally:
             if not self.consumer.closing:
                 self.acknowledge(named)
 
     async def begin_batch(self, topic, batch):
-        if self._is_mixing_calls and topic is not None and batch:
+        if self.is_mixing_calls and topic is not None and batch:
             self.world.history.reach(MIXED_CALLS)
             self.world.cluster.feed(topic, batch[0].partition, 1, has_keys=True)
             with self.world.history.during(DISTURBED, self.process.name):
@@ -362,9 +362,9 @@ class Member(PollLoops):
         self._announcements.call_started(topic, call)
         return super().watch(topic, call)
 
-    def handle(self, topic, batch, since):
+    def handle(self, topic, batch, *arguments):
         self._announcements.call_returned(topic, batch)
-        return super().handle(topic, batch, since)
+        return super().handle(topic, batch, *arguments)
 
     def _save(self, tp, offset):
         if not self.process.has_crashed:
@@ -474,9 +474,19 @@ class Member(PollLoops):
             last = [record for record in last if self._is_current(record)]
             self.note_acknowledged(topic, {record.partition for record in last})
             await self._commit(last, {handled[0].topic: {record.partition: record.offset + 1 for record in last}})
-        elif topic is None and not self._is_mixing_calls and self.is_unlucky(0.01):
+        elif topic is None and not self.is_mixing_calls and self.is_unlucky(0.01):
             self.note_acknowledged(topic)
             await self.finish(acknowledge=True)
+
+    async def leave_batch(self, topic):
+        if topic is None and self._way == AUTOMATIC and not self.consumer.closing and self.is_unlucky(0.15):
+            self.world.history.reach(CLOSED_IN_MID_BATCH)
+            self.note_taken(topic)
+            await self.finish(acknowledge=True)
+
+    def skip_commit(self, records):
+        if self._way in (MANUAL, CALLBACK_STORE):
+            self._abandon(records)
 
     async def _delay_commit(self, records):
         """A rebalance waits for the commit too, because no call is pending."""
@@ -537,7 +547,7 @@ class ManagedMember(Member):
     def __init__(self, *arguments, subscription):
         super().__init__(*arguments)
         self._subscription = subscription
-        self._is_static = self.world.random("static").random() < 0.2 and self.world.settings.kafka != "2.0"
+        self._is_static = self.world.random("static").random() < 0.2 and not self.world.settings.is_before_2_1
         self._name = self.process.name.partition(".")[0]
 
     def choose_topics(self):

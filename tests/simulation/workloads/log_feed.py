@@ -30,6 +30,7 @@ class LogFeed:
         self._has_large_batch = self._random.random() < 0.15
         # The simulated truncation does not restore the state of transactions.
         self._has_transactions = self._random.random() < 0.4 and not replaces_records(world)
+        self._has_transactions &= world.settings.has_record_batches
         self._open = set()
 
     async def run(self):

@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import itertools
 import re
 
 import kiel
@@ -9,7 +10,7 @@ from tests.simulation import situations
 from tests.simulation.history import FAULT, format_ids, record_id
 from tests.simulation.process import CallCancelled
 from tests.simulation.request_trace import RequestTrace
-from tests.simulation.workloads import producers, transactions
+from tests.simulation.workloads import batch_uses, producers, transactions
 from tests.simulation.workloads.groups import (
     GROUP,
     INPUT,
@@ -39,6 +40,7 @@ WAYS = (INSIDE, INSIDE, BEFORE, BEFORE, SEND_OFFSETS, EXPLICIT, TASK_PER_TOPIC, 
 
 PRODUCER_REPLACED = situations.declare("a transforming consumer outlasted its fenced producer")
 REVOKED = situations.declare("input was revoked inside a transaction")
+STOPPED_EARLY = situations.declare("a transaction's loop stopped in mid-batch")
 REMOVED_BEFORE = situations.declare("a topic was removed between its batch and its transaction")
 REMOVED_INSIDE = situations.declare("a topic was removed inside a transaction")
 
@@ -79,6 +81,7 @@ class Transformer:
         self._has_filter = self._world.random("filter").random() < 0.5
         self._eviction_share = self._world.random("evictions").choice([0, 0.1, 0.2])
         self._removal_share = self._world.random("removals").choice([0, 0, 0.1, 0.3])
+        self._stops_early = self._world.random("early stops").random() < 0.4
         self._lock = asyncio.Lock()
         self._consumer = None
         self._name = None
@@ -171,27 +174,31 @@ class Transformer:
             await transaction.send_offsets(self._consumer)
         if records is None:
             records = await self._consume(topic)
-        if records:
-            process.log(f"transforms {format_ids(record_id(record.value) for record in records)}")
-        for record in records:
+        count = len(records)
+        if self._stops_early and count > 1 and not self._world.have_faults_ended and process.random.random() < 0.6:
+            # The transaction must commit the offsets of these records only.
+            count = process.random.randrange(1, count)
+            self._world.history.reach(STOPPED_EARLY)
+        taken = batch_uses.peek(records)[:count]
+        if taken:
+            process.log(f"transforms {format_ids(record_id(record.value) for record in taken)}")
+        for record in itertools.islice(records, count):
             source = record_id(record.value)
             if self._has_filter and source // FILTERED_RUN % 2:
                 self._world.history.filtered.add(source)
             else:
                 writer.produce(OUTPUT, is_small=True, source=source)
             await work(process)
-        if records and not self._world.have_faults_ended:
+        if taken and not self._world.have_faults_ended:
             await self._maybe_remove(topic, REMOVED_INSIDE)
             if process.random.random() < self._eviction_share:
-                await self._lose_membership(records)
+                await self._lose_membership(taken)
             elif process.random.random() < 0.15:
                 raise transactions.Rollback()
         if self._way == SEND_OFFSETS:
             await transaction.send_offsets(self._consumer, metadata="sent")
         elif self._way == EXPLICIT:
-            await transaction.send_offsets(
-                self._consumer, {topic: {each.partition: each.offset + 1 for each in records}}
-            )
+            await transaction.send_offsets(self._consumer, {topic: {each.partition: each.offset + 1 for each in taken}})
         await self._maybe_remove(topic)
 
     async def _lose_membership(self, records):
