@@ -19,8 +19,9 @@ REST_DROPPED = situations.declare("an application acknowledged a batch that it h
 TASK_FAILED = situations.declare("a task failed with a batch")
 TASK_CANCELLED = situations.declare("a task was cancelled with a batch")
 TASK_LOSSES = (TASK_FAILED, TASK_CANCELLED)
-RECORD_LOST = situations.declare("a task failed or was cancelled with the record of an async for")
+RECORD_LOST = situations.declare("a task failed with the record of an async for")
 
+UNUSED_LIST = situations.declare("only compiled code used a batch, and its coroutine then continued")
 WRAPPED = situations.declare("a wrapper returned a batch")
 GEN_ABANDONED = situations.declare("an abandoned gen.coroutine wrapper returned a batch")
 NATIVE_ABANDONED = situations.declare("an abandoned native wrapper returned a batch")

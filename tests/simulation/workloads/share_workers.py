@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import functools
+import itertools
 
 import kiel
 from kiel import futures
@@ -23,11 +24,13 @@ from tests.simulation.share_history import (
     Span,
     Worker,
 )
+from tests.simulation.workloads import batch_uses
 from tests.simulation.workloads.share_observer import GROUP, TOPIC, ObservedConsumer, job_id
 
 CLOSE_MS = 10000
 
 ABANDONED = situations.declare("a share worker abandoned a call")
+STOPPED_EARLY = situations.declare("a share worker stopped in mid-batch")
 CANCELLED_LATE = situations.declare("a share consume() was cancelled after it had taken records")
 
 
@@ -169,13 +172,17 @@ class ConsumeApplication(Application):
         self.worker.max_poll_seconds = random.choice([1.5, 300, 300])
         await self._connect(max_poll_interval_ms=int(1000 * self.worker.max_poll_seconds), on_error=self._on_error)
         self._abandons = self._process.world.random("abandons " + self._process.name)
+        self._stops = self._process.world.random("early stops " + self._process.name)
+        # The deliveries of the last batch that the worker has not taken
+        self._left = []
         held = []
         while True:
             try:
                 batch = await self._next_batch(held)
                 held = [delivery for delivery, _ in batch]
                 await self._handle(batch)
-                await self._end_batch(held)
+                if not self._left:
+                    await self._end_batch(held)
             except PoisonJob:
                 self._process.log("meets an undecodable job")
                 await self._pause_or_exit()
@@ -204,6 +211,7 @@ class ConsumeApplication(Application):
         start = self._now()
         self.consumer.check_usable()
         self._decide(held, ACCEPT)
+        self._left = []
         method = self.consumer.consume if as_values else self.consumer.consume_records
         call = method(max_records=max_records, timeout_ms=self._random.choice([None, None, None, 0, 30, 1200]))
         if self._abandons.random() < 0.1 and not self._process.world.have_faults_ended:
@@ -221,7 +229,21 @@ class ConsumeApplication(Application):
         self.consumer.check_usable()
         if len(result) > max_records:
             self._process.world.history.violate("batch too large", f"{self.worker} got {len(result)} of {max_records}")
+        if (
+            len(result) > 1
+            and not as_values
+            and self._stops.random() < 0.2
+            and not self._process.world.have_faults_ended
+        ):
+            result = self._take_first(result)
         return [(self._deliveries(each)[-1], None) if as_values else (self._delivery(each), each) for each in result]
+
+    def _take_first(self, batch):
+        """The other records keep their locks, and the next call delivers them."""
+        count = self._stops.randrange(1, len(batch))
+        self._process.world.history.reach(STOPPED_EARLY)
+        self._left = [self._delivery(each) for each in batch_uses.peek(batch)[count:]]
+        return list(itertools.islice(batch, count))
 
     def _cancel_late(self, call):
         """Cancel the task that awaits a completed call before it resumes, as an expiring timeout can."""
@@ -256,7 +278,7 @@ class ConsumeApplication(Application):
     def _give_back(self, deliveries, handled):
         self.consumer.give_back(handled)
         self._decide(deliveries[:handled], ACCEPT)
-        self._decide(deliveries[handled:], RELEASE)
+        self._decide(deliveries[handled:] + self._left, RELEASE)
 
     async def _end_batch(self, held):
         """Acknowledge the batch in one of the explicit ways, or leave that to the next call."""
