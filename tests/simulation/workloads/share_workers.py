@@ -247,7 +247,7 @@ class ConsumeApplication(Application):
 
     def _cancel_late(self, call):
         """Cancel the task that awaits a completed call before it resumes, as an expiring timeout can."""
-        if not call.cancelled() and call.exception() is None and call.result():
+        if not call.cancelled() and call.exception() is None and batch_uses.peek(call.result()):
             for task in list(self._process.calls):
                 self._process.world.history.reach(CANCELLED_LATE)
                 self._process.cancel(task)
