@@ -479,7 +479,7 @@ class Member(PollLoops):
             await self.finish(acknowledge=True)
 
     async def leave_batch(self, topic):
-        if topic is None and self._way == AUTOMATIC and not self.consumer.closing and self.is_unlucky(0.15):
+        if topic is None and self._way == AUTOMATIC and not self.consumer.closing and self.is_unlucky(0.4):
             self.world.history.reach(CLOSED_IN_MID_BATCH)
             self.note_taken(topic)
             await self.finish(acknowledge=True)

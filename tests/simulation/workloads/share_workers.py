@@ -232,7 +232,7 @@ class ConsumeApplication(Application):
         if (
             len(result) > 1
             and not as_values
-            and self._stops.random() < 0.2
+            and self._stops.random() < 0.6
             and not self._process.world.have_faults_ended
         ):
             result = self._take_first(result)
