@@ -87,6 +87,18 @@ def test_connect_starts_before_the_event_loop_runs(cluster, run):
     assert in_new_thread(main) == 0
 
 
+def test_graceful_shutdown_accepts_the_future_of_an_early_connect(cluster):
+    def main():
+        producer = kiel.Producer(cluster.brokers)
+        connecting = producer.connect()
+        with contextlib.closing(ioloop.IOLoop.current()) as loop:
+            loop.run_sync(lambda: connecting)
+            loop.run_sync(lambda: kiel.shut_down(producer, connecting))
+        return producer.closing
+
+    assert in_new_thread(main)
+
+
 def run_on_new_loop(awaitable):
     with contextlib.closing(asyncio.new_event_loop()) as loop:
         loop.run_until_complete(awaitable)
