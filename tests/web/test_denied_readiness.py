@@ -141,6 +141,21 @@ async def test_denial_of_an_unlisted_topic_expires_unless_it_is_requested(
 
 @pytest.mark.real_time
 @async_test
+async def test_cancelling_all_tasks_during_a_permission_check_logs_no_error(kiel_cluster, kiel_zookeeper, logbook):
+    logbook.allow("does not exist")
+    kiel_cluster.push_errors("offset", [DENIED] * 10000)
+    async with kiel.GroupedConsumer(kiel_cluster.brokers, "billing", kiel_zookeeper.hosts) as consumer:
+        for topic in TOPICS:
+            await consumer.consume(topic, timeout_ms=1)
+        before = asyncio.all_tasks()
+        await until(lambda: health.problems(consumer) and asyncio.all_tasks() - before)
+        for task in asyncio.all_tasks() - before:
+            task.cancel()
+        await until(lambda: health.problems(consumer) == NOT_AUTHORIZED)
+
+
+@pytest.mark.real_time
+@async_test
 async def test_unlisted_topics_fail_readiness_only_if_denied(kiel_cluster, kiel_zookeeper, logbook):
     logbook.allow("does not exist")
     kiel_cluster.push_errors("offset", [DENIED] * 10000)
