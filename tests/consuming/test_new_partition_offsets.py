@@ -64,7 +64,7 @@ def test_new_partition_starts_at_first_record_since_the_given_timestamp(log, off
     request_sizes = []
 
     @gen.coroutine
-    def ask(client, wanted):
+    def ask(client, wanted, uncommitted):
         earlier_lookups = len(request_sizes)
         request_sizes.append(len(wanted))
         return {tp: (log if tp[1] == 0 else log_of(6000))(time, earlier_lookups) for tp, time in wanted.items()}, {}

@@ -139,6 +139,8 @@ async def test_vanished_offset_without_a_topic_id_is_only_reported(cluster, logb
         assert len(logbook.expect("--offsets t:0=3")) == 1
     async with worker_of(cluster) as successor:
         assert await gathered(successor, "t", 5, start=None) == [10, 11, 12, 13, 14]
+    # The first worker's log check has noticed the new topic.
+    logbook.expect("truncated or recreated")
 
 
 @async_test

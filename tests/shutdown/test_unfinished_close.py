@@ -44,9 +44,9 @@ def work():
         yield admin.close()
     yield client.connect()
     if isinstance(client, kiel.SingleConsumer):
-        yield client.consume("orders", start=client.BEGINNING)
+        list((yield client.consume("orders", start=client.BEGINNING)))
     elif kind != "producer":
-        yield client.consume("orders")
+        list((yield client.consume("orders")))
 
 def stop():
     if ending == "shut_down, stop":
