@@ -22,7 +22,9 @@ async def in_turn_with_timeout(consumer):
 
 
 async def gathered(consumer):
-    await asyncio.gather(consumer.consume("orders"), consumer.consume("refunds"))
+    """gather() reads the results in a callback, so only their use shows that they were received."""
+    orders, refunds = await asyncio.gather(consumer.consume("orders"), consumer.consume("refunds"))
+    return [*orders, *refunds]
 
 
 async def keeping_up(consumer):
