@@ -90,6 +90,11 @@ class Offer:
             self._empty_unused()
         self.iterators = self.progress = None
 
+    def leave_lists(self) -> None:
+        """The records cannot all be delivered again, so the lists that the application may hold keep them."""
+        if self.was_read:
+            self.unused = ()
+
     def _empty_unused(self, keeper: Batch | None = None) -> None:
         unused = self.unused
         self.unused = ()

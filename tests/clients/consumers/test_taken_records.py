@@ -313,3 +313,12 @@ async def test_task_may_pass_its_batch_on_to_a_child():
             return await group.consumer.consume("t")
 
         assert await asyncio.create_task(work()) == []
+
+
+@async_test
+async def test_unused_list_keeps_records_that_a_seek_has_skipped():
+    async with member() as group:
+        first = await group.wrapped()
+        group.consumer.seek("t", 0, 8)
+        second = await group.wrapped()
+        assert (first, second) == (ALL, ALL[8:])
