@@ -52,7 +52,7 @@ class Offer:
         self.progress: Progress | None = None
         self.reader: TaskWatch | None = None
         self._user: TaskWatch | None = None  # the task that last used the list
-        self._mark: weakref.ref[Offer] | None = None  # in the contexts that have read it
+        self._mark: weakref.ref[Offer] | None = None  # in the contexts that have read or used it
         self._keeper: weakref.ref[Batch] | None = None
         self.iterators: list[Iterator[Any]] | None = []  # None once the batch has ended
         self._count = self._discarded = 0
@@ -108,6 +108,9 @@ class Offer:
     def note_read(self) -> None:
         """The calling coroutine reads the result of a call."""
         self.reader = task_watch.current() or self.reader
+        self._mark_context()
+
+    def _mark_context(self) -> None:
         self._mark = weakref.ref(self)
         marks: tuple[weakref.ref[Offer], ...] = (self._mark,)
         for mark in _read_here.get():
@@ -131,7 +134,12 @@ class Offer:
             self.unread = None
         elif self._keeper is None or self._keeper() is not batch:
             return None
-        self._user = task_watch.current()
+        user = task_watch.current()
+        if user is not self._user:
+            self._user = user
+            if self._mark not in _read_here.get():
+                # A wrapper has read the result. The tasks that this one starts may continue too.
+                self._mark_context()
         return self.iterators
 
     def progress_of(self, batch: Batch) -> Progress | None:

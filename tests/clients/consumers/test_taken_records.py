@@ -322,3 +322,17 @@ async def test_unused_list_keeps_records_that_a_seek_has_skipped():
         group.consumer.seek("t", 0, 8)
         second = await group.wrapped()
         assert (first, second) == (ALL, ALL[8:])
+
+
+@pytest.mark.parametrize("gathers", [False, True])
+@async_test
+async def test_task_may_pass_a_wrappers_batch_on_to_a_child(gathers):
+    async with member() as group:
+        batch = (await asyncio.gather(group.batch()))[0] if gathers else await group.wrapped()
+        assert list(batch) == ALL
+
+        async def work():
+            return await group.consumer.consume("t")
+
+        assert await asyncio.create_task(work()) == []
+    assert group.committed == 10
