@@ -61,6 +61,19 @@ async def test_overriding_the_call_too_allows_it(cluster):
 
 
 @async_test
+async def test_override_may_use_the_other_call(cluster):
+    class Keys(kiel.ManagedConsumer):
+        async def consume(self, topic):
+            return [record.key for record in await self.consume_records(topic, timeout_ms=30000)]
+
+    cluster.produce("events", 1, key=b"a")
+    async with Keys(cluster.brokers, "group", ["events"]) as consumer:
+        assert await consumer.consume("events") == [b"a"]
+        with pytest.raises(kiel.UsageError, match=r"would bypass Keys.consume\(\)"):
+            consumer.consume_records("events")
+
+
+@async_test
 async def test_produce_many_refuses_to_bypass_an_override(cluster):
     async with overriding(kiel.Producer, "produce")(cluster.brokers) as producer:
         with pytest.raises(kiel.UsageError, match=r"produce_many\(\) would bypass Custom.produce\(\)"):
