@@ -28,6 +28,10 @@ UNUSED_BATCH = (
     "consume(timeout_ms=...) instead"
 )
 FAILED_TASK = "redelivering a whole batch, because the task that received it has failed; catch the error in that task"
+UNSTARTED_PASS = (
+    "redelivering a whole batch, because an iterator over it had returned no record by the next call. If you keep a "
+    "map() or a generator for later, build it from list(batch)"
+)
 HELD_BY_OTHER_TASK = (
     "another running task has an unacknowledged batch of %s, which this call would acknowledge; consume in one task, "
     "or call %s in that task once its batch is handled"

@@ -336,3 +336,11 @@ async def test_task_may_pass_a_wrappers_batch_on_to_a_child(gathers):
 
         assert await asyncio.create_task(work()) == []
     assert group.committed == 10
+
+
+@async_test
+async def test_iterator_that_is_kept_for_later_is_reported(logbook):
+    async with member() as group:
+        kept = [map(int, await group.batch()) for _ in range(3)]
+        assert list(itertools.chain(*kept)) == ALL
+        assert len(logbook.expect("build it from list")) == 1
