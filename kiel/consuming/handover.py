@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, Any
 from tornado.concurrent import Future, is_future
 
 lazy from kiel.consuming.offer import Offer
+lazy from kiel.consuming.task_watch import TaskWatch
 
 if TYPE_CHECKING:
     from types import FrameType  # noqa: F401
@@ -174,6 +175,7 @@ class Handover(Returnable):
     """
 
     offer: Offer | None = None
+    caller: TaskWatch | None = None  # the task that requested it, once a callback repeats its call
 
     def result(self):
         # type: () -> Any
