@@ -226,6 +226,8 @@ class LogCheck:
             by_topic[reader.topic].append(asked)
         topics = [FetchTopic(topic=topic, partitions=partitions) for topic, partitions in by_topic.items()]
         request = request_class(max_wait_ms=0, min_bytes=0, max_bytes=2 * RESPONSE_BYTES, topics=topics)
+        # It reads an earlier offset, so its success says nothing about the fetch at the position.
+        request.ends_refusals = False
         # A link that is fast enough for an ordinary fetch must be fast enough for this one.
         timeout_ms = self._client.max_wait_time + self._client.request_timeout_ms
         response = yield connection.send(request, timeout_ms)

@@ -112,6 +112,8 @@ class Request(Message):
     may_lose_its_id = False
     # False if the error codes of its response are answers, or if its sender reports them itself
     reports_refusals = True
+    # False if it can succeed while the ordinary requests of its API are refused
+    ends_refusals = True
     # set in kiel 0.9's offset requests, whose broker and version the client chooses
     routed_version = None  # type: Optional[int]
 

@@ -4,6 +4,7 @@ import pytest
 from tornado import gen
 
 from kiel.consuming import fingerprints
+from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol.fetch import FetchResponse
 from tests.support import batches
 from tests.support.clients import GROUP, member_of
@@ -271,3 +272,17 @@ def test_topic_with_an_id_is_not_sampled():
         app = yield caught_up_member(kafka)
         yield app.stop()
         assert checks(kafka) == []
+
+
+@on_loop(60)
+def test_successful_check_does_not_hide_refused_fetches(logbook):
+    with cluster_of(KAFKA_2_0) as kafka:
+        app = yield caught_up_member(kafka, retry_backoff_ms=500, retry_backoff_max_ms=1000, **DEFAULT_WAIT)
+        refusal = Error(code("UNKNOWN_SERVER_ERROR"))
+        kafka.brokers[0].on("fetch", lambda call: refusal if call.body.min_bytes else None)
+        yield until(lambda: app.consumer.health().get("refused"), 4 * WARN_AFTER_SECONDS, interval=0.5)
+        assert checks(kafka)
+        kafka.brokers[0].on("fetch", None)
+        yield until(lambda: "refused" not in app.consumer.health(), interval=0.5)
+        yield app.stop()
+    logbook.expect("Fetch for topic t [0] has been refused")
