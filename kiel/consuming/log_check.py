@@ -223,6 +223,8 @@ class LogCheck:
         by_topic = collections.defaultdict(list)
         for reader, (offset, size) in wanted.items():
             asked = FetchPartition(partition=reader.partition, fetch_offset=offset, partition_max_bytes=size)
+            # A new leader must refuse this, because the leader epochs locate a truncation without a full replay.
+            asked.current_leader_epoch = reader.leader.epoch
             by_topic[reader.topic].append(asked)
         topics = [FetchTopic(topic=topic, partitions=partitions) for topic, partitions in by_topic.items()]
         request = request_class(max_wait_ms=0, min_bytes=0, max_bytes=2 * RESPONSE_BYTES, topics=topics)

@@ -11,7 +11,7 @@ from tests.support.clients import GROUP, member_of
 from tests.support.consuming import gathered
 from tests.support.group_scripts import Bearing, code, committed
 from tests.support.loop import on_loop
-from tests.support.scripted import KAFKA_0_11, KAFKA_2_0, KAFKA_4_4, Error, HangUp, ScriptedCluster
+from tests.support.scripted import KAFKA_0_11, KAFKA_2_0, KAFKA_4_4, Error, HangUp, Late, ScriptedCluster
 from tests.support.waiting import until
 
 KAFKA_2_7 = dict(KAFKA_2_0, fetch=(0, 12), metadata=(0, 9), offset=(0, 5), offset_for_leader_epoch=(0, 3))
@@ -286,3 +286,21 @@ def test_successful_check_does_not_hide_refused_fetches(logbook):
         yield until(lambda: "refused" not in app.consumer.health(), interval=0.5)
         yield app.stop()
     logbook.expect("Fetch for topic t [0] has been refused")
+
+
+@on_loop(60)
+def test_truncation_is_left_to_the_leader_epochs_despite_slow_metadata(logbook):
+    with cluster_of(KAFKA_2_7, brokers=2) as kafka:
+        kafka.append("t", 0, numbers([4]))
+        app = Bearing((yield member_of(kafka, **DEFAULT_WAIT)), "t")
+        yield until(lambda: committed(kafka) == {0: 4})
+        for broker in kafka.brokers:
+            broker.on("metadata", Late(1))
+        kafka.log("t", 0).cut(3)
+        kafka.move("t", 0, 2)
+        kafka.move("t", 0, 1)
+        kafka.append("t", 0, numbers([14, 15]))
+        yield until(lambda: 15 in app.values)
+        yield app.stop()
+        assert app.values == [1, 2, 3, 4, 14, 15]
+    logbook.expect("resuming at the truncation offset")
