@@ -8,6 +8,7 @@ from tornado import gen
 
 from kiel import clock, escaping
 from kiel.exc import AuthorizationError, ConfigurationError, DeadlineError, KielError
+from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.describe_configs import all_configs_request
 from kiel.protocol.incremental_alter_configs import (
@@ -42,6 +43,17 @@ CANNOT_SET = (
     "share group %s: cannot replace the broker's defaults, which skip existing records or deliver aborted ones: %s. "
     "Run `kiel configs set group %s %s`, or grant AlterConfigs on the group"
 )
+NOT_APPLIED = (
+    "share group %s: a broker has not applied the group's configs within %d ms (api_timeout_ms), so this member has "
+    "not joined; retrying. Check `kiel configs describe group %s`"
+)
+UNSUPPORTED = (
+    "share group %s: the broker does not describe group configs, so its defaults may skip existing records or deliver "
+    "aborted ones: %s"
+)
+
+# Kafka's error for a resource type that it does not know
+_INVALID_REQUEST = errors.named("INVALID_REQUEST").code
 
 
 def read_configs(response: DescribeConfigsResponse) -> Configs | KielError:
@@ -61,12 +73,13 @@ def read_alteration(response: IncrementalAlterConfigsResponse) -> KielError | No
 
 
 def _defaults(configs: Configs) -> set[str]:
-    """Return those of the two configs that nobody has set. A broker that omits one has no such config."""
-    return {name for name in SAFE_VALUES if name in configs and configs[name].config_source == DEFAULT_SOURCE}
+    """Return those of the two configs that have an unsafe default. A broker that omits one has no such config."""
+    unset = [each for each in configs.values() if each.name in SAFE_VALUES and each.config_source == DEFAULT_SOURCE]
+    return {each.name for each in unset if each.value != SAFE_VALUES[each.name]}
 
 
 class SafeDefaults:
-    """``is_done`` means that the group has both configs, whoever has set them.
+    """``is_done`` means that the group has no unsafe default left that can be replaced.
 
     :param timeout_ms: the timeout of one request
     """
@@ -76,6 +89,7 @@ class SafeDefaults:
         self._tasks = tasks
         self._timeout_ms = timeout_ms
         self._group = client.group_name
+        self._log_once = LogOnce(log)
         self.is_done = False
 
     @gen.coroutine
@@ -104,8 +118,10 @@ class SafeDefaults:
         attempt = 0
         while any(defaults) and not client.closing:
             if clock.now() >= deadline:
-                text = "share group %s: a broker has not applied the group's configs within %d ms (api_timeout_ms)"
-                raise DeadlineError(text % (self._group, client.api_timeout_ms))
+                # The member retries this error without reporting it.
+                text = NOT_APPLIED % (self._group, client.api_timeout_ms, shlex.quote(self._group))
+                self._log_once.warning("%s", text)
+                raise DeadlineError(text)
             if attempt:
                 yield self._tasks.sleep_unless_closing(self._tasks.backoff(attempt - 1))
             attempt += 1
@@ -118,6 +134,10 @@ class SafeDefaults:
         if found:
             return found
         error = results[0]
+        if getattr(error, "code", None) == _INVALID_REQUEST:
+            # Nobody can set the configs either, so a refusal to join would be permanent.
+            self._log_once.warning(UNSUPPORTED, self._group, error)
+            return [set()]
         if isinstance(error, AuthorizationError):
             details = self._group, " and ".join(SAFE_VALUES), error, shlex.quote(self._group)
             raise ConfigurationError(CANNOT_READ % details) from error

@@ -11,6 +11,7 @@ from tests.support.waiting import until
 
 RESET = "share.auto.offset.reset"
 ISOLATION = "share.isolation.level"
+KAFKA_DEFAULTS = {RESET: "latest", ISOLATION: "read_uncommitted"}
 
 
 async def configs(queue):
@@ -22,6 +23,19 @@ async def configs(queue):
 async def configure(queue, values):
     await queue.admin.alter_configs("group", {queue.group: dict.fromkeys(SAFE_VALUES) | values})
     await until(lambda: configs(queue), accept=lambda found: found == values)
+
+
+def reporting_defaults(values):
+    """Return a proxy hook for a broker that reports these configs as its defaults."""
+
+    async def hook(request, forward):
+        response = await forward()
+        for config in response.results[0].configs:
+            if config.name in values:
+                config.value, config.config_source = values[config.name], DEFAULT_SOURCE
+        return response
+
+    return hook
 
 
 @scenario(ALL_BACKENDS)
@@ -83,19 +97,43 @@ async def test_retriable_error_of_the_change_is_retried(queue):
 
 @scenario(brokers=3)
 async def test_member_joins_only_when_every_broker_has_the_configs(queue):
-    async def lag_behind(request, forward):
-        response = await forward()
-        for config in response.results[0].configs:
-            config.config_source = DEFAULT_SOURCE
-        return response
-
     await configure(queue, {})
     await queue.put([0])
     proxy = await queue.proxy(2)
-    proxy.hooks["describe_configs"] = lag_behind
+    proxy.hooks["describe_configs"] = reporting_defaults(KAFKA_DEFAULTS)
     consumer = await queue.consumer(address_map=proxy.address_map)
     await until(lambda: configs(queue))
     await asyncio.sleep(3)
     assert not consumer.health()["is_member"]
     proxy.hooks.clear()
     assert await collect(consumer, 1) == [(0, 1)]
+
+
+@scenario()
+async def test_safe_broker_defaults_need_no_change(queue):
+    await queue.put([0])
+    queue.cluster.push_errors("incremental_alter_configs", ["POLICY_VIOLATION"] * 100)
+    proxy = await queue.proxy()
+    proxy.hooks["describe_configs"] = reporting_defaults(SAFE_VALUES)
+    assert await collect(await queue.consumer(address_map=proxy.address_map), 1) == [(0, 1)]
+
+
+@scenario()
+async def test_broker_that_does_not_apply_the_configs_is_reported(queue, logbook):
+    await queue.put([0])
+    proxy = await queue.proxy()
+    proxy.hooks["describe_configs"] = reporting_defaults(KAFKA_DEFAULTS)
+    consumer = await queue.consumer(address_map=proxy.address_map, api_timeout_ms=2000)
+    await asyncio.sleep(10)
+    assert not consumer.health()["is_member"]
+    assert len(logbook.expect("a broker has not applied the group's configs")) == 1
+    proxy.hooks.clear()
+    assert await collect(consumer, 1) == [(0, 1)]
+
+
+@scenario()
+async def test_broker_without_group_configs_is_joined_with_a_warning(queue, logbook):
+    await queue.put([0])
+    queue.cluster.push_errors("describe_configs", ["INVALID_REQUEST"] * 100)
+    assert await collect(await queue.consumer(), 1) == [(0, 1)]
+    logbook.expect("the broker does not describe group configs")
