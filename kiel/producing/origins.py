@@ -12,23 +12,33 @@ lazy from kiel.producing.unseen_failures import FailureCount, UnseenFailures
 MAX_ANCESTORS = 8
 
 
-class Origin:
-    """A coroutine or thread that has produced or flushed.
-
-    ``ancestors`` are the Origins that started it, the nearest first. ``failures`` counts its unseen failures by
-    producer.
+class HelperCounts:
+    """The failures that one Origin shares with its helpers.
 
     A coroutine may leave producing or flushing to a helper, which is another Origin. ``from_helpers`` has the counts of
     its descendants, for its next flush. ``for_helpers`` has those and its own, for the next flush of a descendant.
     """
 
-    __slots__ = ("ancestors", "failures", "for_helpers", "from_helpers")
+    __slots__ = ("for_helpers", "from_helpers")
 
-    def __init__(self, parent: Origin | None) -> None:
-        self.ancestors: tuple[Origin, ...] = () if parent is None else (parent, *parent.ancestors)[:MAX_ANCESTORS]
-        self.failures: dict[UnseenFailures, FailureCount] = {}
+    def __init__(self) -> None:
         self.from_helpers: dict[FailureCount, UnseenFailures] = {}
         self.for_helpers: dict[FailureCount, UnseenFailures] = {}
+
+
+class Origin:
+    """A coroutine or thread that has produced or flushed. ``failures`` counts its unseen failures by producer.
+
+    ``ancestors`` are the HelperCounts of the Origins that started it, the nearest first. An Origin refers to no other,
+    because each would keep all earlier ones alive.
+    """
+
+    __slots__ = ("ancestors", "failures", "helpers")
+
+    def __init__(self, parent: Origin | None) -> None:
+        self.ancestors: tuple[HelperCounts, ...] = (parent.helpers, *parent.ancestors)[:MAX_ANCESTORS] if parent else ()
+        self.failures: dict[UnseenFailures, FailureCount] = {}
+        self.helpers = HelperCounts()
 
 
 class _Claim:

@@ -8,11 +8,12 @@ if the application does not see it.
 """
 
 import collections
+import copy
 from typing import Any
 
-from kiel.exc import ProduceError, RecordsLostError
+from kiel.exc import KielError, ProduceError, RecordsLostError
 from kiel.producing import produce_future
-lazy from kiel.producing.origins import Origin
+from kiel.producing.origins import MAX_ANCESTORS, Origin
 
 # An Origin keeps the latest counts of this many helpers. One is enough to fail a flush.
 MAX_HELPERS = 100
@@ -94,11 +95,14 @@ class UnseenFailures:
         self._subtract_seen()
         if failure.is_seen:
             return
+        self._next_flush.add(failure.records, failure.cause)
         counted = [(self._next_flush, failure.records)]
         if failure.origin is not None and failure.own_records:
-            counted.append((self._count_of(failure.origin), failure.own_records))
-        for count, records in counted:
-            count.add(records, failure.cause)
+            own = self._count_of(failure.origin)
+            # A traceback keeps its Origin, and so the errors of its relatives. A periodic callback would keep them all.
+            is_chain = len(failure.origin.ancestors) == MAX_ANCESTORS
+            own.add(failure.own_records, _without_traceback(failure.cause) if is_chain else failure.cause)
+            counted.append((own, failure.own_records))
         failure.counted = counted
         if failure.is_seen:  # Another thread has read it meanwhile.
             self.seen.append(failure)
@@ -106,7 +110,7 @@ class UnseenFailures:
     def _count_of(self, origin: Origin) -> FailureCount:
         count = origin.failures.setdefault(self, FailureCount())
         relatives = [each.from_helpers for each in origin.ancestors]
-        for counts in relatives + [each.for_helpers for each in (origin, *origin.ancestors)]:
+        for counts in relatives + [each.for_helpers for each in (origin.helpers, *origin.ancestors)]:
             counts[count] = self
             if len(counts) > MAX_HELPERS:
                 # Copying the keys is atomic, and another producer's thread may be changing them.
@@ -149,7 +153,7 @@ class UnseenFailures:
     def _take_related(self, origin: Origin) -> tuple[int, BaseException | None]:
         """Count the failures that reach `origin` as a helper, or from its helpers. Their own Origins keep them."""
         related = {}
-        for counts in origin.from_helpers, *(each.for_helpers for each in (origin, *origin.ancestors)):
+        for counts in origin.helpers.from_helpers, *(each.for_helpers for each in (origin.helpers, *origin.ancestors)):
             for count, unseen in list(counts.items()):
                 if unseen is self:
                     related[count] = counts.pop(count, None)
@@ -161,6 +165,17 @@ class UnseenFailures:
     def stop(self) -> None:
         """Count no further records."""
         self._is_on = False
+
+
+def _without_traceback(error: Any) -> Any:
+    """Return a copy, because the application may yet read the original."""
+    try:
+        copied = copy.copy(error)
+    except Exception:  # The application's error may have any constructor.
+        return KielError(str(error))
+    if isinstance(copied, ProduceError):
+        copied.cause = _without_traceback(copied.cause)
+    return copied
 
 
 def _take(count: FailureCount) -> tuple[int, BaseException | None]:

@@ -335,6 +335,30 @@ def test_failing_request_handlers_leave_bounded_state(cluster, flushes):
     run(cluster, scenario)
 
 
+@pytest.mark.parametrize("message", [1, object()], ids=["valid", "invalid"])
+def test_periodic_callback_leaves_bounded_state(cluster, message):
+    def alive():
+        gc.collect()
+        return sum(type(each) in (origins.Origin, origins.HelperCounts) for each in gc.get_objects())
+
+    async def scenario(producer):
+        before = alive()
+        counted = asyncio.Future()
+
+        def tick(remaining):
+            producer.produce("events", message)
+            if remaining:
+                IOLoop.current().call_later(0.01, tick, remaining - 1)
+            else:
+                counted.set_result(alive())
+
+        IOLoop.current().add_callback(tick, 299)
+        assert await counted - before < 100
+        assert await lost_records(producer) == (0 if message == 1 else 300)
+
+    run(cluster, scenario)
+
+
 @pytest.mark.parametrize("messages", [{"a": 1}, "text", bytearray(b"text"), broken_iterable])
 @on_loop()
 def test_discarded_error_of_produce_many_is_raised(cluster, logbook, messages):
