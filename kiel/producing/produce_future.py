@@ -20,11 +20,13 @@ lazy from kiel.producing.unseen_failures import Failure
 _LIBRARIES = frozenset(["asyncio", "kiel", "tornado"])
 
 # These read a failure only to log it: that of a Future which a callback has returned, or whose timeout has expired.
+# asyncio.wait() reads it only to decide whether to return.
 _LOGGERS = frozenset(
     [
         ("tornado.ioloop", "IOLoop._discard_future_result"),
         ("tornado.ioloop", "PeriodicCallback._run"),
         ("tornado.gen", "with_timeout.<locals>.error_callback"),
+        ("asyncio.tasks", "_wait.<locals>._on_completion"),
     ]
 )
 
@@ -33,6 +35,7 @@ _FORWARDERS = {
     ("tornado.gen", "multi_future.<locals>.callback"): "future",
     ("tornado.concurrent", "chain_future.<locals>.copy"): "b",
     ("asyncio.tasks", "gather.<locals>._done_callback"): "outer",
+    ("asyncio.tasks", "shield.<locals>._inner_done_callback"): "outer",
 }
 
 
@@ -50,7 +53,9 @@ def only_logs(reader: FrameType) -> bool:
     if name not in _FORWARDERS:
         return name in _LOGGERS
     target = reader.f_locals.get(_FORWARDERS[name])
-    return isinstance(target, asyncio.Future) and any(map(_is_logging_callback, _callbacks_of(target)))
+    if not isinstance(target, asyncio.Future):
+        return False
+    return target.cancelled() or any(map(_is_logging_callback, _callbacks_of(target)))
 
 
 def _is_logging_task(callback: object) -> bool:

@@ -207,7 +207,9 @@ ABANDONING = {
     "with_timeout of a list": lambda sent: with_short_timeout([sent]),
     "with_timeout of gather": lambda sent: with_short_timeout(asyncio.gather(sent)),
     "with_timeout": with_short_timeout,
+    "with_timeout of shield": lambda sent: with_short_timeout(asyncio.shield(sent)),
     "wait_for": lambda sent: asyncio.wait_for(sent, 0.001),
+    "wait_for of multi": lambda sent: asyncio.wait_for(gen.multi([sent]), 0.001),
     "shielded wait_for": lambda sent: asyncio.wait_for(asyncio.shield(sent), 0.001),
 }
 
@@ -221,11 +223,13 @@ def test_failure_after_an_expired_wait_is_raised(cluster, logbook, wait):
 
     run(cluster, scenario)
     logbook.allow("after timeout")
+    logbook.allow("Multiple exceptions")
 
 
-def test_wait_that_ignores_the_outcome_has_seen_nothing(cluster):
+@pytest.mark.parametrize("until", [asyncio.ALL_COMPLETED, asyncio.FIRST_EXCEPTION])
+def test_wait_that_ignores_the_outcome_has_seen_nothing(cluster, until):
     async def scenario(producer):
-        await asyncio.wait([refused(cluster, producer)])
+        await asyncio.wait([refused(cluster, producer), gen.sleep(1)], return_when=until)
         assert await lost_records(producer) == 1
 
     run(cluster, scenario)
