@@ -153,6 +153,14 @@ async def test_record_name_selects_the_class_in_a_generic_record(registry, defin
     assert type(item_of((await decode(avro, data)).line)) is cash
 
 
+@each_library
+@async_test
+async def test_type_argument_need_not_be_hashable(registry, define):
+    order = define("Order", line=Box[Annotated[int, {"unit": "cent"}]] | None)
+    avro = Avro(registry, record("Order", line=["null", record("Box", item="int")]), model=order)
+    assert (await decode(avro, await encode(avro, order(line=Box(1))))).line == Box(1)
+
+
 @async_test
 async def test_aliased_literal_tells_classes_apart(registry):
     paid = base_model("A", kind=Same[Literal["paid"]])

@@ -66,7 +66,9 @@ class SchemaResolver:
         self._model = model
         self._names_branches = names_branches
         self._ambiguous = set() if names_branches else reader.ambiguous_records()
-        self._records: dict[tuple[AvroType, AvroType | None, tuple[Any, ...]], Plan] = {}
+        self._records: dict[tuple[AvroType, AvroType | None, int], Plan] = {}
+        # A key has an index into this list, because the metadata in a type argument need not be hashable.
+        self._models: list[tuple[Any, ...]] = []
         self._names = (f"t{number}" for number in itertools.count())
 
     def plan(self, written: AvroType, wanted: AvroType | None, hint: Hint, by_name: bool = False) -> Plan:
@@ -196,7 +198,9 @@ class SchemaResolver:
 
     def _record(self, written: AvroType, wanted: AvroType | None, models: tuple[Any, ...]) -> Plan:
         """`models` are the model classes or TypedDicts that declare its fields, with their type arguments."""
-        key = written, wanted, models
+        if models not in self._models:
+            self._models.append(models)
+        key = written, wanted, self._models.index(models)
         if key in self._records:
             return self._records[key]
         steps: list[tuple[str, Convert]] = []
