@@ -33,6 +33,15 @@ def _is_mapping(kind: object) -> bool:
     return isinstance(kind, type) and issubclass(kind, Mapping)
 
 
+def _is_fixed_tuple(annotation: Any) -> bool:
+    arguments = typing.get_args(annotation)
+    return class_of(annotation) is tuple and not any(each is ... or _is_unpacked(each) for each in arguments)
+
+
+def _is_unpacked(annotation: Any) -> bool:
+    return class_of(annotation) is typing.Unpack or getattr(annotation, "__unpacked__", False)
+
+
 def _is_alias(kind: object) -> bool:
     # typing_extensions may have its own class.
     return type(kind).__name__ == "TypeAliasType"
@@ -222,6 +231,14 @@ class Hint:
         typed_dicts = [each for each in self.options if is_map and is_typed_dict(class_of(each))]
         declared = [annotation for each in typed_dicts for annotation in annotations_of(each).values()]
         return Hint(*declared, *self.unnamed_elements(is_map))
+
+    def items(self, count: int) -> list[Hint]:
+        """Return the Hint for each item of a JSON array. In a tuple of fixed length, it depends on the position."""
+        rows = [typing.get_args(each) for each in self.options if _is_fixed_tuple(each)]
+        if not rows:
+            return [self.elements(False)] * count
+        others = Hint(*(each for each in self.options if not _is_fixed_tuple(each))).unnamed_elements(False)
+        return [Hint(*others, *(row[index] for row in rows if index < len(row))) for index in range(count)]
 
     def unnamed_elements(self, is_map: bool) -> list[Any]:
         """Return the annotations of the values or items that are no declared field."""

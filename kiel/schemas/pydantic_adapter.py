@@ -127,8 +127,7 @@ def _prepared(value: Any, hint: Hint) -> Any:
     if type(value) is exact_json.ExactNumber:
         return value.text if any(map(_is_decimal, hint.options)) and float not in hint.options else value
     if isinstance(value, list):
-        items = hint.elements(False)
-        return [_prepared(each, items) for each in value]
+        return list(map(_prepared, value, hint.items(len(value))))
     if not isinstance(value, dict):
         return value
     # pydantic ignores the arguments of a dataclass's or TypedDict's base, and would deliver the quoted number as is.

@@ -4,7 +4,7 @@ import dataclasses
 import datetime
 import types
 from decimal import Decimal
-from typing import Annotated, Literal, NewType, NotRequired, TypedDict, Union
+from typing import Annotated, Any, Literal, NewType, NotRequired, TypedDict, Union
 
 import msgspec
 import pydantic
@@ -120,6 +120,12 @@ def test_float_beside_a_decimal_stays_a_float():
     model = base_model("Line", rate=Same[float], entry=Entry[float], amount=Money)
     line = Json(model)(b'{"rate": 0.5, "entry": {"item": 0.25}, "amount": %s}' % str(AMOUNT).encode())
     assert (line.rate, line.entry, line.amount) == (0.5, {"item": 0.25}, AMOUNT)
+
+
+@pytest.mark.parametrize("other", [Any, float])
+def test_only_the_decimal_of_a_tuple_is_exact(other):
+    data = b'{"pair": [%s, %s]}' % ((str(AMOUNT).encode(),) * 2)
+    assert Json(base_model("Line", pair=tuple[Maybe[Decimal], other]))(data).pair == (AMOUNT, float(AMOUNT))
 
 
 PAYMENT = ["null", record("Card", reference="string"), record("Cash", reference="string")]
