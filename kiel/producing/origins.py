@@ -38,7 +38,7 @@ class Origin:
     def __init__(self, parent: Origin | None) -> None:
         self.ancestors: tuple[HelperCounts, ...] = (parent.helpers, *parent.ancestors)[:MAX_ANCESTORS] if parent else ()
         self.failures: dict[UnseenFailures, FailureCount] = {}
-        self.helpers = HelperCounts()
+        self.helpers: HelperCounts = HelperCounts()
 
 
 class _Claim:
