@@ -27,7 +27,7 @@ class HelperCounts:
 
 
 class Origin:
-    """A coroutine or thread that has produced or flushed. ``failures`` counts its unseen failures by producer.
+    """A coroutine or thread that has produced, flushed or consumed. ``failures`` has its counts by producer.
 
     ``ancestors`` are the HelperCounts of the Origins that started it, the nearest first. An Origin refers to no other,
     because each would keep all earlier ones alive.

@@ -2,6 +2,7 @@
 
 import asyncio
 import concurrent.futures
+import contextvars
 import datetime
 import gc
 import traceback
@@ -293,6 +294,29 @@ def test_flush_of_a_helper_raises_after_another_came_first(cluster, in_helper):
         await asyncio.sleep(1)
         assert await lost_records(producer) == 1
         assert await own == [[1], [0]]
+
+    run(cluster, scenario)
+
+
+@pytest.mark.parametrize("has_own_loop", [True, False])
+def test_consume_loop_learns_of_its_helpers_failure_in_the_first_batch(cluster, has_own_loop):
+    async def scenario(producer):
+        counts = asyncio.Future()
+
+        @gen.coroutine
+        def handle(_):
+            gen.coroutine(refused)(cluster, producer)
+            yield gen.sleep(0)
+            by_request = yield asyncio.create_task(lost_records(producer), context=contextvars.Context())
+            counts.set_result((by_request, (yield lost_records(producer))))
+
+        cluster.produce("orders", 1)
+        async with kiel.SingleConsumer(cluster.brokers) as consumer:
+            if has_own_loop:
+                await handle(await consumer.consume("orders", start=consumer.BEGINNING))
+            else:
+                kiel.consume_until_closed(consumer, "orders", handle, start=consumer.BEGINNING)
+            assert await counts == (1, 1)
 
     run(cluster, scenario)
 
