@@ -68,7 +68,8 @@ class CancellationTrial:
         if kind == "ShareConsumer":
             self.cluster.features["share.version"] = 1
             self.cluster.group_configs[self.group] = {"share.auto.offset.reset": "earliest"}
-            self.cluster.brokers[0].versions.update(each for each in apis.VERSIONS.items() if "share" in each[0])
+            share_apis = [api for api in apis.VERSIONS if "share" in api or api.endswith("_configs")]
+            self.cluster.brokers[0].versions.update((api, apis.VERSIONS[api]) for api in share_apis)
         self.clients = []
         self.finished_first = True
         self.has_closed = False

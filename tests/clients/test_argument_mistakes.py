@@ -83,7 +83,7 @@ class Parsing(pydantic.BaseModel):
     [(each, "Json(%s)" % each.__name__) for each in (Order, Model, Struct, Pair, Typed)]
     + [
         (pydantic.RootModel[list[int]], "Json(RootModel"),
-        (list[Order], "Json(typing.List["),
+        (list[Order], "Json(list["),
         (typing.Optional[int], "type annotation"),
         (nested_message(), "Protobuf(registry, Order)"),
         (StringDeserializer, "StringDeserializer(...)"),

@@ -28,8 +28,8 @@ def default(function, name):
 
 
 def test_named_extras_exist():
-    declared = re.findall(r'(?m)^ {8}"(\w+)": ', blocks.page("setup.py").split("extras_require")[1].split("},")[0])
-    listed = re.findall(r"``(\w+)``", PAGE[PAGE.index("\nExtra  ") : PAGE.index("\nDockerfile\n")])
+    declared = re.findall(r'(?m)^ {8}"([\w-]+)": ', blocks.page("setup.py").split("extras_require")[1].split("},")[0])
+    listed = re.findall(r"``([\w-]+)``", PAGE[PAGE.index("\nExtra  ") : PAGE.index("\nDockerfile\n")])
     installed = ",".join(re.findall(r"kiel\[(.+?)\]", PAGE + blocks.page("docs/tutorial.rst"))).split(",")
     assert "prometheus" in listed and "prometheus" in installed
     assert set(listed + installed) <= set(declared)

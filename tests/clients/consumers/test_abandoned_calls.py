@@ -330,6 +330,9 @@ def test_run_sync_and_overrides_read_their_results():
             values = yield super().consume(topic, **options)
             raise gen.Return([2 * each for each in values])
 
+        def consume_records(self, topic, **options):
+            return super().consume_records(topic, **options)
+
     loop = ioloop.IOLoop()
     options = dict(start=Doubling.BEGINNING, max_records=1, timeout_ms=LONG_MS)
     with EmbeddedCluster() as cluster:

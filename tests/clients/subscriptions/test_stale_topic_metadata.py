@@ -221,12 +221,12 @@ def test_start_at_end_skips_only_old_records_of_topic_discovered_late():
         cluster.topic_errors.clear()
         append_values(cluster, 0, 3)
         assert (yield gathered(consumer, "t", 1, start=consumer.END)) == [3]
-        # A partition that is added later also starts at the first record written since the consumer started.
+        # A partition that is added later starts at its beginning, whatever its timestamps.
         append_values(cluster, 1, 4, ago=HOUR)
         append_values(cluster, 1, 5)
         cluster.topics["t"][1] = 1
         yield consumer.cluster.refresh()
-        assert (yield gathered(consumer, "t", 1, start=consumer.END)) == [5]
+        assert (yield gathered(consumer, "t", 2, start=consumer.END)) == [4, 5]
         yield consumer.close()
 
 
