@@ -23,7 +23,7 @@ ONCE_FAILED = """
     1778 3164 3767 9960000169 9960000215 9960000536 9960000835 9960000921
     1632 2132 2204 3258 3456 3718 4292 4433 9980000991
     388 801 988 1067 1207 2013 2131 2157 4275 5879 8325 9499 700733 9990000688 9991000358
-    71724 97678 20177
+    71724 97678 20177 400
 """
 # Cheap workloads get more seeds, and expensive ones fewer: {workload: the end of its range of seeds}.
 _ENDS = {"table": 850, "transactions": 500, "share": 380, "process": 400, "manual": 850, "manual-transform": 850}

@@ -233,7 +233,7 @@ class TransactionInput:
         sought = [(tp, self._assignment.sought[tp]) for tp in offsets if self._is_sought_before(tp, offsets[tp])]
         self._group.offsets.transaction_committed(commits, self._number, sought=sought)
         if offsets:
-            self._assignment.batches.committed(offsets)
+            self._assignment.batches.transaction_committed(offsets)
         for tp in self._assignment.batches.revoked.intersection(offsets):
             self._assignment.skip_committed(tp, offsets[tp])
         self._end()

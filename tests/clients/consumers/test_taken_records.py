@@ -143,6 +143,26 @@ async def test_transaction_commits_only_taken_records():
             assert group.committed == 10
 
 
+@pytest.mark.parametrize("count", [4, 10])
+@async_test
+async def test_cancelled_task_does_not_repeat_records_committed_with_explicit_offsets(count):
+    async with member(autocommit=False) as group:
+        async with await connected(kiel.Producer(group.cluster.brokers, transactional_id="id")) as producer:
+
+            async def transform():
+                batch = await group.batch()
+                async with producer.transaction() as transaction:
+                    for value in itertools.islice(batch, count):
+                        transaction.produce("other", value)
+                    await transaction.send_offsets(group.consumer, {"t": {0: count}})
+                raise asyncio.CancelledError()
+
+            await asyncio.wait([asyncio.create_task(transform())])
+            assert group.committed == count
+            assert await group.consumer.consume("t", timeout_ms=LONG_MS if ALL[count:] else 200) == ALL[count:]
+            assert group.consumer.acknowledged["t"] == {0: count}
+
+
 @async_test
 async def test_batch_of_abandoned_wrapper_is_delivered_again():
     async with member() as group:
