@@ -20,15 +20,16 @@ lazy from kiel.producing.unseen_failures import Failure
 _LIBRARIES = frozenset(["asyncio", "kiel", "tornado"])
 
 # These read a failure only to log it: that of a Future which a callback has returned, or whose timeout has expired.
-# asyncio.wait() reads it only to decide whether to return.
 _LOGGERS = frozenset(
     [
         ("tornado.ioloop", "IOLoop._discard_future_result"),
         ("tornado.ioloop", "PeriodicCallback._run"),
         ("tornado.gen", "with_timeout.<locals>.error_callback"),
-        ("asyncio.tasks", "_wait.<locals>._on_completion"),
     ]
 )
+
+# asyncio.wait() reads a failure only to decide whether to return. Its caller may still read a gather() of it.
+_WAIT = "asyncio.tasks", "_wait.<locals>._on_completion"
 
 # These pass a failure on to the Future in the named variable.
 _FORWARDERS = {
@@ -51,7 +52,7 @@ def only_logs(reader: FrameType) -> bool:
     """Whether the code that reads a failed Future keeps the error from the application."""
     name = reader.f_globals.get("__name__", ""), reader.f_code.co_qualname
     if name not in _FORWARDERS:
-        return name in _LOGGERS
+        return name in _LOGGERS or name == _WAIT
     target = reader.f_locals.get(_FORWARDERS[name])
     if not isinstance(target, asyncio.Future):
         return False

@@ -236,6 +236,16 @@ def test_wait_that_ignores_the_outcome_has_seen_nothing(cluster, until):
     run(cluster, scenario)
 
 
+def test_gather_that_is_read_after_wait_has_seen_its_failure(cluster):
+    async def scenario(producer):
+        gathered = asyncio.gather(refused(cluster, producer), return_exceptions=True)
+        await asyncio.wait([gathered])
+        assert isinstance(gathered.result()[0], kiel.ProduceError)
+        await producer.flush()
+
+    run(cluster, scenario)
+
+
 @gen.coroutine
 def lost_in_gen_coroutine(producer, rounds, work):
     """Return the result of a flush after each round of `work`."""
