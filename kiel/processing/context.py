@@ -9,13 +9,14 @@ from typing import Any
 
 from kiel import clock, futures
 from kiel.consuming.deserializer_holds import DeserializerHolds
+from kiel.consuming.failure_actions import DEAD_LETTER
 from kiel.consuming.record_deserializer import RecordDeserializer
 from kiel.metrics.latency_histograms import LatencyHistograms
 from kiel.processing.buffer_usage import BufferUsage
 from kiel.processing.dead_letters import DeadLetters
 from kiel.processing.events import EventReporter
 from kiel.processing.failure_producer import FailureProducer
-from kiel.processing.options import DEAD_LETTER, Options
+from kiel.processing.options import Options
 from kiel.processing.record_tracker import RecordTracker
 from kiel.processing.recurring_errors import RecurringErrors
 from kiel.processing.retry_topics import RetryTopics

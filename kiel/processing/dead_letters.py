@@ -1,5 +1,6 @@
 """Writes permanently failed records to the dead-letter topic, by default ``dlq.GROUP.TOPIC``."""
 
+import functools
 import time
 import traceback
 
@@ -29,10 +30,17 @@ GROUP = KAFKA + "group"
 RETRY_TEMPLATE = KIEL + "retry.topic"
 # Present if the record came from a share group
 SHARE_DELIVERIES = KIEL + "share.delivery.count"
+# Present, as "loop", unless process() wrote the dead letter. Only process() reads retry topics.
+WRITER = KIEL + "writer"
 
 
 def headers_of(
-    record: Record, names: FailureTopicNames, attempts: int, error: BaseException, is_short: bool
+    record: Record,
+    names: FailureTopicNames,
+    attempts: int,
+    error: BaseException,
+    is_short: bool,
+    writer: str | None = None,
 ) -> list[tuple[str, bytes | None]]:
     """Return the record's headers followed by those that describe its origin and failure."""
     trace = "".join(traceback.format_exception(type(error), error, error.__traceback__))
@@ -50,6 +58,7 @@ def headers_of(
         KIEL + "record.timestamp": str(record.timestamp),
         RETRY_TEMPLATE: names.retry_template,
         SHARE_DELIVERIES: None if deliveries is None else str(deliveries),
+        WRITER: writer,
     }
     kept: list[tuple[str, bytes | None]] = [(name, value) for name, value in record.headers if name not in fields]
     return kept + [(name, text.encode("utf-8", "replace")) for name, text in fields.items() if text is not None]
@@ -89,9 +98,10 @@ def _number(value: bytes | None, limit: int) -> int:
 
 
 class DeadLetters:
-    """The dead-letter topics of a consumer group."""
+    """The dead-letter topics of a consumer group. `writer` is the value of the WRITER header."""
 
-    def __init__(self, names: FailureTopicNames, topics: FailureProducer) -> None:
+    def __init__(self, names: FailureTopicNames, topics: FailureProducer, writer: str | None = None) -> None:
+        self._writer = writer
         self._names = names
         self._topics = topics
 
@@ -110,11 +120,12 @@ class DeadLetters:
                 raise ConfigurationError("dead-letter topic %s is also a retry topic; %s" % (min(retry_names), RENAME))
         await self._topics.admin.prepare(specs)
 
-    async def put(self, record: Record, attempts: int, error: BaseException, origin: Task) -> None:
+    async def put(self, record: Record, attempts: int, error: BaseException, origin: Task | None = None) -> None:
         """Produce a dead letter with the record's key, raw value and headers. Raises KielError on failure."""
         await self.prepare([record.topic])
         name = self._names.dead_letter(record.topic)
+        headers = functools.partial(headers_of, record, self._names, attempts, error, writer=self._writer)
         try:
-            await self._topics.put(name, record, headers_of(record, self._names, attempts, error, False), origin=origin)
+            await self._topics.put(name, record, headers(is_short=False), origin=origin)
         except RefusedRecordError:
-            await self._topics.put(name, record, headers_of(record, self._names, attempts, error, True), origin=origin)
+            await self._topics.put(name, record, headers(is_short=True), origin=origin)

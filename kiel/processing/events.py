@@ -12,11 +12,11 @@ from typing import Any, NamedTuple
 from tornado import gen
 
 from kiel import awaitable_results, clock, escaping
+from kiel.consuming.error_verdicts import grouped_errors
 from kiel.log_once import LogOnce
 from kiel.metrics.latency_histograms import HANDLER, LatencyHistograms
 from kiel.processing.callback_results import error_of, is_stop_request, stop_request_error
 from kiel.processing.circuit_breaker import CircuitBreaker
-from kiel.processing.error_classifier import grouped_errors
 from kiel.processing.partition_state import WAITING, Task
 from kiel.processing.record_tracker import RecordTracker
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from kiel import clock, escaping
+from kiel.consuming.dead_letter_access import has_headers
 from kiel.exc import (
     AuthorizationError,
     BrokerError,
@@ -17,7 +18,6 @@ from kiel.exc import (
     UnsupportedVersionError,
 )
 from kiel.processing.failure_topic_names import RENAME, REPLAY_DELAY, collision_key
-from kiel.protocol.produce import ProduceRequest
 from kiel.stored_errors import reset_traceback
 lazy from kiel.processing.client_interfaces import Admin, Config, PartitionDescription
 
@@ -44,10 +44,6 @@ PROPAGATION_SECONDS = 5.0
 
 # After a denied size increase, records that are as large cause no admin request for this long.
 DENIAL_SECONDS = 5.0
-
-# The first Produce version with record headers. The same Kafka release added metadata requests that do not auto-create
-# topics.
-HAS_HEADERS = 3
 
 _CONFIG_REFUSED = "INVALID_CONFIG", "POLICY_VIOLATION", "INVALID_REQUEST"
 
@@ -151,8 +147,7 @@ class FailureTopicAdmin:
     @property
     def has_headers(self) -> bool:
         """Whether the cluster supports record headers, which these topics require."""
-        version = self._admin.cluster.spoken_by_all(ProduceRequest.key)
-        return version is None or version >= HAS_HEADERS
+        return has_headers(self._admin)
 
     def check(self) -> None:
         """Raise UnsupportedVersionError if the cluster does not support record headers."""

@@ -11,6 +11,7 @@ from typing import Any
 from tornado import gen
 
 from kiel import backoff, clock, settings
+from kiel.consuming import failure_actions
 from kiel.exc import ConfigurationError
 from kiel.processing.backoff_scheduler import BackoffScheduler
 from kiel.processing.circuit_breaker import CircuitBreaker
@@ -18,8 +19,6 @@ from kiel.processing.error_classifier import ErrorClassifier
 from kiel.processing.failure_topic_names import FailureTopicNames, check_template
 
 ORDERINGS = ("key", "partition", "unordered")
-DEAD_LETTER = "dead-letter"
-ON_FAILURE = (DEAD_LETTER, "skip", "raise")
 
 
 class Options:
@@ -43,7 +42,7 @@ class Options:
         self.ordering = required("ordering", settings.one_of, ORDERINGS)
         self.timeout = required("timeout_ms", settings.number, 1) / 1000.0
         self.max_attempts = required("max_attempts", settings.whole, 1)
-        self.on_failure = required("on_failure", _failure_action)
+        self.on_failure = required("on_failure", failure_actions.check)
         self.retry_later = _delays(arguments["retry_later_ms"], self.ordering)
         self.batch_size: int | None = optional("batch_size", settings.whole, 1)
         self.batch_wait = required("batch_wait_ms", settings.number, 0) / 1000.0
@@ -75,10 +74,6 @@ class Options:
     def new_schedule(self) -> BackoffScheduler:
         breaker = CircuitBreaker(self.backoff, self._threshold, self._max_open_ms and self._max_open_ms / 1000.0)
         return BackoffScheduler(self.backoff, breaker, self.rate, lambda when: time.time() + when - clock.now())
-
-
-def _failure_action(name: str, value: Any) -> Any:
-    return value if callable(value) else settings.one_of(name, value, ON_FAILURE)
 
 
 def check_handler(handler: object, executor: concurrent.futures.Executor | None) -> Callable[..., Any]:

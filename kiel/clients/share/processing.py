@@ -8,7 +8,8 @@ from typing import Any
 from kiel import futures
 from kiel.clients import internal_api
 from kiel.clients.group import GroupConsumer
-from kiel.clients.processing.lifecycle import BaseProcessing, Preparation, failure_topics
+from kiel.clients.processing.dead_letter_writer import failure_topics
+from kiel.clients.processing.lifecycle import BaseProcessing, Preparation
 from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.exc import UnknownSettingError

@@ -1,0 +1,55 @@
+"""Gives a consumer dead letters outside ``process()``. The writer and its clients exist only once a record fails."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Protocol
+
+from kiel.protocol.produce import ProduceRequest
+lazy from kiel.cluster.client_interface import Client
+lazy from kiel.protocol.records import Record
+
+# The first Produce version with record headers. The same Kafka release added metadata requests that do not auto-create
+# topics.
+HAS_HEADERS = 3
+
+
+class Writer(Protocol):
+    def write(self, record: Record, error: BaseException, attempts: int) -> asyncio.Task[None]: ...
+
+
+def has_headers(client: Client) -> bool:
+    """Whether the client's cluster supports record headers, which dead letters and retry topics require."""
+    version = client.cluster.spoken_by_all(ProduceRequest.key)
+    return version is None or version >= HAS_HEADERS
+
+
+class DeadLetterAccess:
+    """The consumer sets ``new_writer``, which takes the group. ``own_group`` is that of a BaseConsumer subclass."""
+
+    new_writer: Callable[[str], Writer]
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._writer: Writer | None = None
+        self.own_group: str | None = None
+
+    @property
+    def group(self) -> str | None:
+        return getattr(self._client, "group_name", None) or self.own_group
+
+    @property
+    def obstacle(self) -> str | None:
+        """Why this consumer can write no dead letter, or None if it can."""
+        if self.group is None:
+            return "the consumer has no group"
+        return None if has_headers(self._client) else "that requires Kafka 0.11 or later"
+
+    def write(self, record: Record, error: BaseException, attempts: int = 1) -> asyncio.Task[None]:
+        """Make one attempt to write a raw Record, and log its success. There must be no ``obstacle``.
+
+        The Task raises KielError on failure. Cancelling it is safe, and the consumer's close() does so.
+        """
+        if self._writer is None:
+            assert self.group is not None
+            self._writer = self.new_writer(self.group)
+        return self._writer.write(record, error, attempts)
