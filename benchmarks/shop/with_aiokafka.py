@@ -14,8 +14,8 @@ import msgspec
 from archive import Archive
 from billing import Billing
 from handlers import CreateOrder, RecentInvoices, WaitForInvoice
-from rejects import is_valid
 from tornado import web
+from validation import check
 
 # These match kiel's JSON codecs and its commit interval.
 READING = {"value_deserializer": msgspec.json.decode, "auto_offset_reset": "earliest", "auto_commit_interval_ms": 1000}
@@ -66,7 +66,8 @@ async def bill(billing: Billing) -> None:
 
 async def store(archive: Archive) -> None:
     async for orders in archive.consumer.batches():
-        await asyncio.get_running_loop().run_in_executor(None, archive.insert, list(filter(is_valid, orders)))
+        check(orders)
+        await asyncio.get_running_loop().run_in_executor(None, archive.insert, orders)
         await archive.consumer.client.commit()
 
 
@@ -75,27 +76,20 @@ async def read(reader: aiokafka.AIOKafkaConsumer, invoices: RecentInvoices) -> N
         invoices.add(record)
 
 
-async def poll_end_offsets(consumer: aiokafka.AIOKafkaConsumer) -> None:
-    while True:
-        await consumer.end_offsets(list(consumer.assignment()))
-        await asyncio.sleep(1)
-
-
 async def main(port: str, broker: str) -> None:
     client = aiokafka.AIOKafkaProducer(bootstrap_servers=broker, enable_idempotence=True, **WRITING)
     producer = types.SimpleNamespace(produce=client.send, try_produce=client.send_and_wait)
     reader = aiokafka.AIOKafkaConsumer("invoices", bootstrap_servers=broker, key_deserializer=bytes.decode, **READING)
     create_member = functools.partial(Member, broker)
-    billing = Billing(create_member, producer, rejects=None)  # The benchmark sends only valid orders.
-    archive = Archive(create_member, "orders.db", rejects=None)
+    billing = Billing(create_member, producer)
+    archive = Archive(create_member, "orders.db")
     invoices = RecentInvoices()
     await asyncio.gather(*[each.start() for each in (client, reader, billing.consumer.client, archive.consumer.client)])
     routes = [("/orders", CreateOrder), ("/invoices/(.+)", WaitForInvoice)]
     application = web.Application(routes, producer=producer, invoices=invoices)
     control.add_routes(application, billing.consumer.pause)
     application.listen(int(port), "127.0.0.1")
-    polling = poll_end_offsets(archive.consumer.client)
-    await asyncio.gather(bill(billing), store(archive), read(reader, invoices), polling)
+    await asyncio.gather(bill(billing), store(archive), read(reader, invoices))
 
 
 if __name__ == "__main__":

@@ -37,7 +37,7 @@ SEARCH_STEPS = 6
 STEP_SECONDS = 3
 OPEN_FILES = 10000
 
-TOPICS_AND_GROUPS = re.compile(r'(?<!settings\[)"(orders|invoices|rejects|billing|archive)"')
+TOPICS_AND_GROUPS = re.compile(r'(?<!settings\[)"(orders|invoices|billing|archive)"')
 
 
 @contextlib.contextmanager

@@ -6,11 +6,11 @@ import sqlite3
 from tornado import gen, ioloop
 
 import kiel
-from rejects import is_valid
+from validation import check
 
 
 class Archive:
-    def __init__(self, create_member, database, rejects):
+    def __init__(self, create_member, database):
         self.consumer = create_member(
             "archive",
             max_poll_records=500,
@@ -19,21 +19,17 @@ class Archive:
             api_timeout_ms=10000,  # a commit must fail before the handler times out
         )
         self.database = database
-        self.rejects = rejects
 
-    def start(self):
+    def start(self, topic):
         return kiel.consume_until_closed(
-            self.consumer, "orders", self.store, batch=True, handler_timeout_ms=60000
+            self.consumer, topic, self.store, batch=True, handler_timeout_ms=60000
         )
 
     @gen.coroutine
     def store(self, orders):
+        check(orders)
         yield self.consumer.commit_offsets()  # commits the previous batch
-        valid = [each for each in orders if is_valid(each)]
-        yield ioloop.IOLoop.current().run_in_executor(None, self.insert, valid)
-        # This comes last, so that retries of the insert do not repeat it.
-        invalid = [each for each in orders if not is_valid(each)]
-        yield gen.multi([self.rejects.add_invalid(each) for each in invalid])
+        yield ioloop.IOLoop.current().run_in_executor(None, self.insert, orders)
 
     def insert(self, orders):
         with contextlib.closing(sqlite3.connect(self.database)) as db, db:

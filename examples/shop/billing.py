@@ -1,27 +1,25 @@
 """The consumer group "billing" writes an invoice for each order."""
 
 import kiel
-from rejects import is_valid
+from validation import check
 
 
 class Billing:
-    def __init__(self, create_member, producer, rejects):
+    def __init__(self, create_member, producer):
         self.consumer = create_member("billing", max_poll_records=100)
         self.producer = producer
-        self.rejects = rejects
 
-    def start(self):
+    def start(self, topic):
         return kiel.consume_until_closed(
-            self.consumer, "orders", self.bill_all, batch=True, handler_timeout_ms=60000
+            self.consumer, topic, self.bill_all, batch=True, handler_timeout_ms=60000
         )
 
     def bill_all(self, orders):
         """kiel waits for all of these Futures, so the invoices share a round trip."""
+        check(orders)  # first, so that a rejected batch writes no invoice
         return [self.bill(each) for each in orders]
 
     def bill(self, order):
-        if not is_valid(order):  # no retry can fix this order
-            return self.rejects.add_invalid(order)
         invoice = {"id": order["id"], "item": order["item"], "total": 10}
         # In an outage, this fails with ProduceError, and kiel retries the batch.
         return self.producer.produce("invoices", invoice, key=order["id"])

@@ -1,6 +1,6 @@
 """Runs the shop until Ctrl-C, on in-memory servers unless you name real ones.
 
-Real servers need the topics orders, invoices and rejects.
+Real servers need the topics orders and invoices.
 """
 
 import argparse
@@ -70,7 +70,7 @@ def listen(host, port):
     address = "%s:%d" % sockets[0].getsockname()[:2]
     print("Order at http://%s/ or with curl. Ctrl-C stops the shop.\n" % address)
     print("    curl -L -d item=book %s/orders" % address)
-    print("    curl %s/health\n" % address, flush=True)
+    print("    curl %s/health/ready\n" % address, flush=True)
     return sockets
 
 
@@ -83,7 +83,7 @@ def run_shop(options):
         serve(shop, sockets, options.processes)
         return
     with EmbeddedCluster() as cluster, EmbeddedZooKeeper() as zookeeper:
-        for topic in "orders", "invoices", "rejects":
+        for topic in "orders", "invoices":
             cluster.create_topic(topic, partitions=4)
         serve(Shop(cluster.brokers, zookeeper.hosts, options.database), sockets, 1)
 

@@ -12,7 +12,7 @@ class ShopTest(testing.AsyncHTTPTestCase):
     def get_app(self):
         self.cluster = EmbeddedCluster()
         self.addCleanup(self.cluster.close)
-        for topic in "orders", "invoices", "rejects":
+        for topic in "orders", "invoices":
             self.cluster.create_topic(topic)
         zookeeper = EmbeddedZooKeeper()
         self.addCleanup(zookeeper.close)
@@ -31,3 +31,8 @@ class ShopTest(testing.AsyncHTTPTestCase):
         invoice = json.loads(response.body)
         self.assertEqual((invoice["item"], invoice["total"]), ("tea", 10))
         self.assertEqual(self.cluster.values("invoices"), [invoice])
+
+    def test_invalid_order_is_dead_lettered(self):
+        self.cluster.produce("orders", {"id": "1"})
+        self.io_loop.run_sync(lambda: self.cluster.caught_up("billing", "orders"))
+        self.assertEqual(self.cluster.values("dlq.billing.orders"), [{"id": "1"}])

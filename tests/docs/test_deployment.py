@@ -60,7 +60,8 @@ def test_image_and_manifest_use_the_options_port_and_routes_of_the_shop(parse):
     for probe in "startupProbe", "livenessProbe":
         request = CONTAINER[probe]["httpGet"]
         assert request["port"] == options.port
-        assert '("%s", Health' % request["path"] in shop_example.FILES["shop.py"]
+        route = re.search(r'"(.+)", HealthHandler', shop_example.FILES["shop.py"])[1]
+        assert re.fullmatch(route, request["path"])[1] == "alive"
 
 
 def test_stated_periods_match_the_manifest_and_the_defaults():

@@ -11,12 +11,11 @@ from tornado import concurrent, gen, httpclient, httpserver, testing
 import kiel
 from tests.support import shop_example
 from tests.support.loop import on_loop
-from tests.support.relay import Relay
 from tests.support.waiting import until
 
 ORDER = {"id": "1", "item": "tea"}
 CYRILLIC = "\u0447\u0430\u0439".encode("utf-8")
-HEALTHY = {"lag": 0, "problems": []}
+DEAD_LETTERS = "dlq.billing.orders", "dlq.archive.orders"
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 
@@ -43,14 +42,8 @@ class Service:
     def status(self, path, **options):
         return (yield self.fetch(path, **options)).code
 
-    @gen.coroutine
-    def health(self):
-        response = yield self.fetch("/health")
-        assert response.code == 200
-        return json.loads(response.body)
-
     def until_healthy(self):
-        return until(self.health, accept=lambda report: report == {"billing": HEALTHY, "archive": HEALTHY})
+        return until(lambda: self.status("/health/ready"), accept=lambda status: status == 200)
 
     @gen.coroutine
     def stop(self):
@@ -61,14 +54,14 @@ class Service:
 
 @pytest.fixture
 def cluster(kiel_cluster):
-    for topic in "orders", "invoices", "rejects":
+    for topic in "orders", "invoices":
         kiel_cluster.create_topic(topic, partitions=1)
     return kiel_cluster
 
 
 @pytest.mark.real_time
 @on_loop(90)
-def test_both_groups_reject_invalid_orders_and_handle_the_rest(cluster, kiel_zookeeper, tmpdir):
+def test_both_groups_reject_invalid_orders_and_handle_the_rest(cluster, kiel_zookeeper, tmpdir, logbook):
     invalid = [b"\xff{", b"[]", b'{"id": 1}']
     cluster.produce_many("orders", invalid + [None], serializer=bytes)
     cluster.produce_many("orders", [dict(ORDER, id=str(number)) for number in range(12)])
@@ -77,7 +70,8 @@ def test_both_groups_reject_invalid_orders_and_handle_the_rest(cluster, kiel_zoo
     yield service.start()
     yield [cluster.caught_up(group, "orders") for group in ("billing", "archive")]
     yield service.stop()
-    assert sorted(cluster.values("rejects", bytes)) == sorted(invalid * 2)
+    assert [sorted(cluster.values(each, bytes)) for each in DEAD_LETTERS] == [sorted(invalid)] * 2
+    logbook.expect("sent to the dead-letter topic")
     assert len(cluster.values("invoices")) == 12
     with contextlib.closing(sqlite3.connect(service.shop.archive.database)) as db:
         assert db.execute("SELECT COUNT(*) FROM orders").fetchone() == (12,)
@@ -91,18 +85,18 @@ def test_order_with_a_blank_item_is_invalid():
 
 @pytest.mark.real_time
 @on_loop(90)
-def test_outage_fails_the_post_but_not_the_health_check(cluster, kiel_zookeeper, logbook):
+def test_outage_fails_the_post_and_readiness_but_not_liveness(cluster, kiel_zookeeper, logbook):
     cluster.broker_down()
     service = Service(cluster, kiel_zookeeper, ("delivery_timeout_ms=5000", "delivery_timeout_ms=200"))
     yield service.start()
     assert (yield service.status("/orders", method="POST", body="item=tea")) == 503
-    assert (yield service.health())["archive"]["lag"] is None
+    assert (yield [service.status("/health/alive"), service.status("/health/ready")]) == [200, 503]
     cluster.broker_up()
     yield until(lambda: service.order(item="tea"), accept=lambda response: response.code == 200)
     yield service.until_healthy()
     yield service.stop()
     logbook.expect("503 POST /orders")
-    for text in "no broker could be reached", "cannot connect", "delivery_timeout_ms":
+    for text in "503 GET /health/ready", "no broker could be reached", "cannot connect", "delivery_timeout_ms":
         logbook.allow(text)
 
 
@@ -128,40 +122,18 @@ def test_hung_handler_fails_its_loop_and_the_next_process_bills_the_order(cluste
 @pytest.mark.real_time
 @on_loop(90)
 def test_failed_invoice_is_reported_and_retried_but_not_rejected(cluster, kiel_zookeeper, logbook):
-    def is_alarming(report):
-        return report["billing"]["lag"] == 2 and "retrying for" in str(report["billing"]["problems"])
-
     cluster.produce_many("orders", [ORDER, ORDER])
     cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 1000)
     service = Service(cluster, kiel_zookeeper)
     yield service.start()
-    yield until(service.health, accept=is_alarming)
+    yield until(lambda: "retrying" in service.shop.billing.consumer.health())
     cluster.clear_errors("produce")
-    yield service.until_healthy()
+    yield cluster.caught_up("billing", "orders")
     yield service.stop()
-    assert (len(cluster.values("invoices")), cluster.values("rejects")) == (2, [])
+    assert len(cluster.values("invoices")) == 2
     logbook.expect("the handler failed for a batch of 2 records (orders[0] offsets 0 to 1)")
     logbook.allow("the handler failed for orders[0] at offset 0")
     logbook.allow("TOPIC_AUTHORIZATION_FAILED")
-
-
-@pytest.mark.real_time
-@on_loop(90)
-def test_health_reports_a_network_cut(cluster, kiel_zookeeper, logbook):
-    (broker,) = cluster.brokers
-    relay = Relay(int(broker.rpartition(":")[2]))
-    through_relay = "fast_failover=True", "fast_failover=True, address_map=%r" % {broker: "127.0.0.1:%d" % relay.port}
-    service = Service(cluster, kiel_zookeeper, through_relay, ("MAX_AGE_SECONDS = 10", "MAX_AGE_SECONDS = 1"))
-    yield service.start()
-    yield service.until_healthy()
-    relay.cut()
-    silent = {"lag": None, "problems": ["Kafka does not report the end offsets"]}
-    yield until(service.health, accept=lambda report: report["billing"] == silent)
-    relay.mend()
-    yield service.until_healthy()
-    yield service.stop()
-    yield relay.close()
-    logbook.allow("requests have waited")
 
 
 @pytest.mark.real_time
@@ -209,8 +181,8 @@ def test_invoices_of_a_backlog_share_requests(cluster, kiel_zookeeper):
 
 @pytest.mark.real_time
 @on_loop(90)
-def test_unusual_orders_do_not_hold_their_partition(kiel_cluster, kiel_zookeeper):
-    for topic, limit in ("orders", 2000000), ("invoices", 1000000), ("rejects", 1000000):
+def test_unusual_orders_do_not_hold_their_partition(kiel_cluster, kiel_zookeeper, logbook):
+    for topic, limit in ("orders", 2000000), ("invoices", 1000000):
         kiel_cluster.create_topic(topic, partitions=1, configs={"max.message.bytes": limit})
     long_item = b'{"id": "long", "item": "%s"}' % (CYRILLIC * 70000)
     orders = [
@@ -228,11 +200,10 @@ def test_unusual_orders_do_not_hold_their_partition(kiel_cluster, kiel_zookeeper
     yield [kiel_cluster.caught_up(group, "orders") for group in ("billing", "archive")]
     yield service.stop()
     billed = [each["id"] for each in kiel_cluster.values("invoices")]
-    rejected = set(kiel_cluster.values("rejects", bytes))
+    rejected = set(kiel_cluster.values("dlq.billing.orders", bytes))
     assert billed == ["note", "last"]
-    assert len(billed) + len(rejected) == len(orders)
-    rejected.remove(b"x" * 900000)
-    assert json.loads(long_item) in [json.loads(each) for each in rejected]
+    assert rejected == {orders[index] for index in (0, 1, 3, 4)}
+    logbook.expect("sent to the dead-letter topic")
 
 
 @pytest.mark.real_time
@@ -272,33 +243,9 @@ def test_retry_with_an_id_is_the_same_order_and_bad_requests_store_nothing(clust
 
 
 @pytest.mark.real_time
-@pytest.mark.parametrize(
-    "error, problem",
-    [("NOT_ENOUGH_REPLICAS", "Kafka refuses Produce"), ("TOPIC_AUTHORIZATION_FAILED", "the last order failed")],
-)
 @on_loop(90)
-def test_health_reports_refused_orders(cluster, kiel_zookeeper, logbook, monkeypatch, error, problem):
-    def is_reported(report):
-        return any(problem in each and error in each for each in report["billing"]["problems"])
-
-    monkeypatch.setattr("kiel.cluster.refusal_tracker.WARN_AFTER_SECONDS", 0)
-    service = Service(cluster, kiel_zookeeper)
-    yield service.start()
-    cluster.push_errors("produce", [error] * 1000)
-    refused = service.order(item="tea")
-    yield until(service.health, accept=is_reported)
-    cluster.clear_errors("produce")
-    yield refused
-    yield service.order(item="tea")
-    yield service.until_healthy()
-    yield service.stop()
-    logbook.expect(error)
-    logbook.allow("503 POST /orders")
-
-
-@pytest.mark.real_time
-@on_loop(90)
-def test_managed_consumers_are_healthy(cluster, kiel_zookeeper):
+def test_managed_consumers_are_healthy(cluster, kiel_zookeeper, logbook):
+    logbook.allow("503 GET /health/ready")
     managed = "GroupedConsumer(brokers, group, zk_hosts,", "ManagedConsumer(brokers, group,"
     service = Service(cluster, kiel_zookeeper, managed)
     yield service.start()

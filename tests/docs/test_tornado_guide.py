@@ -100,7 +100,7 @@ def test_shop_answers_its_printed_command_and_exits_on_ctrl_c(program):
 def test_shop_exits_after_a_hung_insert(program):
     edit(program, "archive.py", "handler_timeout_ms=60000", "handler_timeout_ms=500")
     edit(program, "archive.py", "yield self.consumer.commit_offsets()", "import threading")
-    edit(program, "archive.py", "self.insert, valid", "threading.Event().wait")
+    edit(program, "archive.py", "self.insert, orders", "threading.Event().wait")
     edit(program, "serve.py", "sleep(5)", "sleep(1)")
     port = yield shop_example.start(program, "serve.py")
     yield fetch(port, "/orders", "item=book")
@@ -242,3 +242,21 @@ def test_loop_continues_after_the_first_batch(kiel_cluster):
 
 def test_readme_of_the_shop_links_each_file():
     assert set(re.findall(r"\]\((\w+\.py)\)", blocks.page("examples/shop/README.md"))) == set(shop_example.FILES)
+
+
+@on_loop(90)
+def test_rejected_order_is_billed_once_after_a_fix(program, kiel_cluster, kiel_zookeeper, logbook):
+    for topic in "orders", "invoices":
+        kiel_cluster.create_topic(topic, partitions=1)
+    kiel_cluster.produce_many("orders", [{"id": "1", "item": "coffee"}, {"id": "2"}])
+    strict = shop_example.load(("MAX_LENGTH = 1000", "MAX_LENGTH = 3"))
+    shop = strict(kiel_cluster.brokers, kiel_zookeeper.hosts, ":memory:")
+    loops = yield shop.start()
+    yield kiel_cluster.caught_up("billing", "orders")
+    yield [client.close() for client in shop.clients] + loops
+    servers = ["--brokers", kiel_cluster.brokers[0], "--zookeeper", kiel_zookeeper.hosts[0]]
+    for _ in range(2):
+        process.run([sys.executable, "replay.py", "billing", *servers], cwd=program.directory)
+    assert [each["item"] for each in kiel_cluster.values("invoices")] == ["coffee"]
+    assert kiel_cluster.values("dlq.billing-replay.dlq.billing.orders") == [{"id": "2"}]
+    logbook.expect("sent to the dead-letter topic")

@@ -18,7 +18,7 @@ from tests.support.zookeeper import ZooKeeperServer
 
 pytestmark = [pytest.mark.release, pytest.mark.kafka, pytest.mark.timeout(400)]
 
-TOPICS = "orders", "invoices", "rejects", "busy", "idle"
+TOPICS = "orders", "invoices", "busy", "idle"
 
 
 @pytest.fixture(scope="module", params=["0.9.0.1", "4.4.0"])

@@ -88,7 +88,7 @@ class Trial:
         shop = process.Server("kiel-shop-")
         self.shops.append(shop)
         port = yield shop_example.start(shop, shop_example.SERVE, *self._options)
-        yield httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/health" % port)
+        yield httpclient.AsyncHTTPClient().fetch("http://127.0.0.1:%d/health/alive" % port)
         yield until(lambda: "group archive: this member is now assigned" in shop.log(), describe=self.logs)
         return port
 
@@ -138,7 +138,7 @@ class Trial:
         yield [self._stop_shop(shop) for shop in self.shops[-2:]]
         ends = yield reader.end_offsets("invoices")
         yield until(lambda: len(invoices) == ends[0])
-        assert (yield reader.end_offsets("rejects")) == {0: 0}
+        assert "Reject" not in self.logs()
         yield [reader.close(), loop]
         return [(int(each.value["id"]), each.timestamp / 1000.0) for each in invoices]
 
@@ -235,7 +235,7 @@ class Browsers:
 def old_trial(tmpdir):
     with ZooKeeperServer() as zookeeper:
         with OldKafka("0.9.0.1", zookeeper.address, {"num.partitions": PARTITIONS}) as kafka:
-            for topic in "orders", "invoices", "rejects":
+            for topic in "orders", "invoices":
                 admin.topics_of(kafka.port, topic)  # This creates it.
             trial = Trial(kafka.bootstrap, zookeeper.address, str(tmpdir.join("orders.db")))
             yield trial
@@ -248,7 +248,7 @@ def trial(tmpdir):
     needs.kafka()
     with KafkaServers() as kafka, ZooKeeperServer() as zookeeper:
         kafka.create_topic("orders", partitions=PARTITIONS)
-        for topic in "invoices", "rejects", "another-team":
+        for topic in "invoices", "another-team":
             kafka.create_topic(topic)
         trial = Trial(kafka.bootstrap, zookeeper.address, str(tmpdir.join("orders.db")))
         yield trial

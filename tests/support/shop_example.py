@@ -12,7 +12,7 @@ from tests.support.waiting import until
 DIRECTORY = os.path.join(blocks.ROOT, "examples", "shop")
 SERVE = os.path.join(DIRECTORY, "serve.py")
 FILES = {name: blocks.page(os.path.join(DIRECTORY, name)) for name in os.listdir(DIRECTORY) if name.endswith(".py")}
-MODULES = ["rejects", "billing", "archive", "handlers", "health", "shop"]
+MODULES = ["validation", "billing", "archive", "handlers", "shop"]
 
 
 def load(*replacements):
