@@ -26,3 +26,20 @@ def test_healthy_records_must_finish_once_and_in_order(finished, expected):
     records = [history.add_record("feed", "t", partition=each) for each in (0, 0, 0, 1, 1)]
     history.mark(handler_loops.BAD_RECORDS, handler_loops.LoopRun("loop", records, {1}, finished))
     assert [each.kind for each in checks.check(history, handler_loops.CHECKS)] == expected
+
+
+@pytest.mark.parametrize(
+    "dead_letters, committed, expected",
+    [
+        ([1, 1], {0, 1, 2}, []),
+        ([], {0, 1, 2}, ["loop committed an unhandled record"]),
+        ([1, 2], {0, 1, 2}, ["loop dead-lettered a healthy record"]),
+        ([], {0}, ["rejected record held its partition"]),
+    ],
+)
+def test_rejected_record_is_handled_only_with_its_dead_letter(dead_letters, committed, expected):
+    history = History(None)
+    records = [history.add_record("feed", "t", partition=0) for _ in range(3)]
+    run = handler_loops.RejectingRun("loop", records, {1}, [0, 2], dead_letters, committed)
+    history.mark(handler_loops.REJECTIONS, run)
+    assert [each.kind for each in checks.check(history, handler_loops.CHECKS)] == expected

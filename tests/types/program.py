@@ -85,3 +85,18 @@ def blocking() -> None:
     with kiel.BlockingProducer("localhost", linger_ms=5) as producer:
         assert_type(producer.produce("events", 1).result(), kiel.RecordMetadata)
     kiel.BlockingProducer("localhost", transactional_id="one")  # type: ignore[call-arg]
+
+
+def loops(consumer: kiel.SingleConsumer[Order]) -> None:
+    def value(order: Order) -> None: ...
+    def values(orders: list[Order]) -> None: ...
+    def record(order: kiel.Record[Order]) -> None: ...
+    def records(orders: list[kiel.Record[Order]]) -> None: ...
+
+    kiel.consume_until_closed(consumer, "orders", value, on_failure="skip")
+    kiel.consume_until_closed(consumer, "orders", values, batch=True)
+    kiel.consume_until_closed(consumer, "orders", record, records=True)
+    kiel.consume_until_closed(consumer, "orders", records, records=True, batch=True)
+    kiel.consume_until_closed(consumer, "orders", record)  # type: ignore[arg-type]
+    kiel.consume_until_closed(consumer, "orders", values)  # type: ignore[arg-type]
+    kiel.consume_until_closed(consumer, "orders", records, batch=True)  # type: ignore[arg-type]

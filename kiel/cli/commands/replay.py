@@ -9,7 +9,10 @@ from kiel.cli.commands.records import filters, offset_bounds, schema_registry_op
 
 DESCRIPTION = """\
 Redeliver records from a dead-letter topic (DLQ) through the topic retry.GROUP.TOPIC.0s, so that only the consumer
-group that failed to process them receives them. Records that were already replayed are skipped."""
+group that failed to process them receives them. Records that were already replayed are skipped.
+
+Only process() reads retry topics, so the command refuses the dead letters of consume_until_closed() and of a loop of
+your own. To handle those, run the same handler on the dead-letter topic, in another consumer group."""
 
 
 def add_to(commands: command_runner.Subparsers) -> None:

@@ -1,4 +1,7 @@
-"""Under consume_until_closed(), a bad record holds only its own partition, and a rate limit does not shrink batches."""
+"""Under consume_until_closed(), a bad record holds only its own partition, and a rate limit does not shrink batches.
+
+A rejected record counts as handled only if its dead letter exists.
+"""
 
 import collections
 
@@ -6,10 +9,14 @@ from tests.simulation.history import APPLIED, Violation
 
 # Kinds of Condition, whose subject is a LoopRun
 BAD_RECORDS = "a loop has bad records"
+REJECTIONS = "a loop has rejected records"  # its subject is a RejectingRun
 RATE_LIMIT = "the sink of a loop has a rate limit"
 
 # `records` are the topic's Records, `bad` has ids, and `finished` the ids that the handler has finished, in order.
 LoopRun = collections.namedtuple("LoopRun", "process records bad finished")
+
+# `dead_letters` has the ids in the group's dead-letter topic at the end, and `committed` those before its offsets.
+RejectingRun = collections.namedtuple("RejectingRun", "process records rejected finished dead_letters committed")
 
 
 def bad_record_holds_only_its_partition(history):
@@ -18,6 +25,20 @@ def bad_record_holds_only_its_partition(history):
 
 def loop_keeps_up_with_rate_limit(history):
     yield from _check_finished(history, RATE_LIMIT, "loop fell behind a rate-limited sink")
+
+
+def rejected_records_have_dead_letters(history):
+    for run in history.subjects(REJECTIONS, 0, history.now()):
+        yield APPLIED
+        handled = set(run.finished).union(run.dead_letters)
+        for each in sorted(set(run.dead_letters).difference(run.rejected)):
+            yield Violation("loop dead-lettered a healthy record", f"{run.process}: r{each}")
+        for each in run.records:
+            if each.id not in handled and each.id in run.committed:
+                yield Violation("loop committed an unhandled record", f"{run.process}: r{each.id} has no dead letter")
+            elif each.id not in run.committed:
+                yield Violation("rejected record held its partition", f"{run.process}: r{each.id} is uncommitted")
+                break
 
 
 def _check_finished(history, condition, unfinished):
@@ -34,4 +55,4 @@ def _check_finished(history, condition, unfinished):
                 yield Violation(unfinished, text)
 
 
-CHECKS = (bad_record_holds_only_its_partition, loop_keeps_up_with_rate_limit)
+CHECKS = (bad_record_holds_only_its_partition, loop_keeps_up_with_rate_limit, rejected_records_have_dead_letters)

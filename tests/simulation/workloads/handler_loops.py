@@ -1,10 +1,11 @@
 """consume_until_closed() works through a backlog in which some records always fail, or whose sink has a rate limit."""
 
 import asyncio
+import contextlib
 import math
 
 import kiel
-from tests.simulation.checks.handler_loops import BAD_RECORDS, RATE_LIMIT, LoopRun
+from tests.simulation.checks.handler_loops import BAD_RECORDS, RATE_LIMIT, REJECTIONS, LoopRun, RejectingRun
 from tests.simulation.history import record_id
 from tests.simulation.process import InjectedFailure
 from tests.simulation.workloads.groups import consumer_settings
@@ -56,6 +57,51 @@ async def run_with_rate_limit(backlog, process):
 
     sizes = dict(max_poll_records=4 * len(backlog) // RUN_SECONDS, max_bytes=2**20, prefetch_bytes=2**23)
     await _run_loop(process, backlog[0].topic, handle, True, **sizes)
+
+
+async def run_with_rejections(backlog, process):
+    """Members replace each other, by close() or by a rebalance, while they write dead letters."""
+    random = process.random
+    world = process.world
+    topic = backlog[0].topic
+    is_batch = random.choice([False, True])
+    rejected = {each.id for each in random.sample(backlog, random.choice([3, 30]))}
+    finished = []
+    rejections = asyncio.Event()
+
+    async def handle(argument):
+        ids = argument if is_batch else [argument]
+        await asyncio.sleep(random.choice([0, 0, 0.01]))
+        if not rejected.isdisjoint(ids):
+            if len(ids) == 1:
+                rejections.set()
+            raise kiel.Reject("invalid")
+        finished.extend(ids)
+
+    async def start():
+        settings = consumer_settings(process, deserializer=record_id, max_wait_time=500, **random.choice(BUFFERS))
+        consumer = await process.connect(kiel.ManagedConsumer, process.name, [topic], **settings)
+        return consumer, kiel.consume_until_closed(consumer, topic, handle, batch=is_batch)
+
+    consumer, loop = await start()
+    for _ in range(2):
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(rejections.wait(), RUN_SECONDS)
+        successor = await start() if random.random() < 0.5 else None
+        await asyncio.sleep(random.choice([0, 0.001, 0.02]))
+        await consumer.close()
+        await loop
+        rejections.clear()
+        consumer, loop = successor or await start()
+    await asyncio.sleep(2 * RUN_SECONDS)
+    offsets = await consumer.committed(topic)
+    await consumer.close()
+    await loop
+    name = f"dlq.{process.name}.{topic}"
+    dead_letters = world.cluster.read_topic(name) if name in world.cluster.state.topics else []
+    committed = {each.id for each in backlog if each.offset < (offsets[each.partition] or 0)}
+    run = RejectingRun(process.name, backlog, rejected, finished, [each.record_id for each in dead_letters], committed)
+    world.history.mark(REJECTIONS, run)
 
 
 async def _run_loop(process, topic, handle, is_batch, **options):

@@ -39,6 +39,7 @@ async def run(world):
     if world.settings.kafka != "2.4":  # It cannot fence the group members of a transaction.
         applications["transaction-loop"] = functools.partial(loop_transactions.run, backlog)
     applications["limited-loop"] = functools.partial(handler_loops.run_with_rate_limit, backlog)
+    applications["rejecting-loop"] = functools.partial(handler_loops.run_with_rejections, backlog)
     await asyncio.gather(*(supervise(world, name, main) for name, main in applications.items()))
 
 

@@ -1,0 +1,129 @@
+"""A handler of consume_until_closed() that runs for a long time, or hangs."""
+
+import asyncio
+import contextlib
+
+import pytest
+from tornado import gen
+
+import kiel
+from tests.support.asyncio_loop import async_test
+from tests.support.clients import GROUP, member_of
+from tests.support.loop_handlers import committed_offset
+from tests.support.waiting import until
+
+
+@pytest.fixture
+def cluster(kiel_cluster):
+    kiel_cluster.create_topic("t", 2)
+    for value in range(3):
+        kiel_cluster.produce("t", value, partition=0)
+    return kiel_cluster
+
+
+async def hang():
+    await asyncio.Event().wait()
+
+
+async def swallow_cancellation():
+    with contextlib.suppress(asyncio.CancelledError):
+        await hang()
+
+
+async def clean_up_slowly():
+    try:
+        await hang()
+    finally:
+        await asyncio.sleep(3)
+        raise kiel.Reject("an error of the cleanup")
+
+
+@pytest.mark.parametrize("batch", [False, True])
+@pytest.mark.parametrize("work", [hang, swallow_cancellation, clean_up_slowly, lambda: [hang(), hang()]])
+@async_test
+async def test_cancelled_call_holds_only_its_partition_until_it_succeeds(cluster, logbook, work, batch):
+    finished = []
+
+    def handle(argument):
+        values = argument if batch else [argument]
+        if 1 in values and "fixed" not in finished:
+            return work()
+        finished.extend(values)
+
+    consumer = await member_of(cluster)
+    loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch, handler_timeout_ms=500)
+    await until(lambda: finished == [0] and consumer.health().get("retrying", {}).get("t", {}).get("offset") == 1)
+    assert consumer.health()["retrying"]["t"]["error"].startswith("HandlerTimeoutError")
+    cluster.produce("t", "fixed", partition=1)
+    await cluster.caught_up(GROUP, "t")
+    await consumer.close()
+    await loop
+    assert finished == [0, "fixed", 1, 2]
+    assert "waiting at test_timeouts.py" in logbook.expect("did not finish")[0]
+
+
+@async_test
+async def test_call_that_ignores_its_cancellation_ends_the_loop(cluster, logbook):
+    calls = []
+
+    async def handle(value):
+        calls.append(value)
+        if value == 1:
+            await swallow_cancellation()
+            await hang()
+
+    consumer = await member_of(cluster)
+    with pytest.raises(kiel.HandlerTimeoutError, match="still running after cancellation"):
+        await kiel.consume_until_closed(consumer, "t", handle, handler_timeout_ms=500)
+    await consumer.close()
+    assert (calls, await committed_offset(cluster)) == ([0, 1], 1)
+    logbook.expect("has stopped")
+
+
+async def native(seconds):
+    await asyncio.sleep(seconds)
+
+
+@gen.coroutine
+def decorated(seconds):
+    yield gen.sleep(seconds)
+
+
+@gen.coroutine
+def nested(seconds):
+    yield decorated(seconds)
+
+
+@gen.coroutine
+def mixed(seconds):
+    yield native(seconds)
+
+
+@pytest.mark.parametrize(
+    "sleep, function", [(native, "native"), (decorated, "decorated"), (nested, "decorated"), (mixed, "native")]
+)
+@async_test
+async def test_log_says_once_where_a_slow_call_waits(cluster, logbook, sleep, function):
+    consumer = await member_of(cluster)
+    loop = kiel.consume_until_closed(consumer, "t", lambda value: sleep({0: 0, 1: 65, 2: 0}[value]))
+    await until(lambda: consumer.acknowledged.get("t", {}).get(0) == 3, 100, interval=1)
+    await consumer.close()
+    await loop
+    [line] = logbook.expect("group g: the handler for t[0] at offset 1 has been running for 30 s, waiting at test_")
+    assert line.endswith("in " + function)
+
+
+@async_test
+async def test_task_is_named_after_the_running_record(cluster):
+    names = []
+
+    async def handle(value):
+        await asyncio.sleep(0.01 if value < 2 else 2)
+        names.append(asyncio.current_task().get_name())
+
+    consumer = await member_of(cluster)
+    loop = kiel.consume_until_closed(consumer, "t", handle)
+    await cluster.caught_up(GROUP, "t")
+    await consumer.close()
+    await loop
+    assert names == ["g t[0]@0", "g t[0]@1", "g t[0]@2"]
