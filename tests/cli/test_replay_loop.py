@@ -27,7 +27,7 @@ def test_dead_letters_of_a_loop_reach_no_retry_topic(tmpdir, logbook):
         cluster.create_topic("t", 1)
         cluster.produce("t", "order")
         asyncio.run(handle("g", "t", reject))
-        status, _, err = commands.run(tmpdir, ["-b", cluster.brokers[0], "replay", "dlq.g.t"])
+        status, _, err = commands.run(tmpdir, commands.command_line(cluster, "replay", "dlq.g.t"))
         assert status != 0 and "consume_until_closed(consumer, 'dlq.g.t', handler)" in err
         handled = []
         asyncio.run(handle("g-replay", "dlq.g.t", handled.append))
