@@ -20,7 +20,8 @@ type Serializer = OneSerializer | Mapping[str, OneSerializer | None]
 # A checker cannot relate a record's topic to its type, so the values of a mapping's entries are Any.
 type ByTopic = Mapping[str, Callable[[bytes], Any] | None]
 type OnError = (
-    Literal["hold", "skip", "raise"] | Callable[[Record[bytes], DeserializationError], Awaitable[None] | None]
+    Literal["hold", "dead-letter", "skip", "raise"]
+    | Callable[[Record[bytes], DeserializationError], Awaitable[None] | None]
 )
 type Time = datetime.datetime | float
 type Start = datetime.datetime | datetime.timedelta | int

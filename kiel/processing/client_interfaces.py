@@ -1,6 +1,7 @@
 """What ``process()`` uses of its consumer and its internal clients."""
 
 from asyncio import Future
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
@@ -16,6 +17,8 @@ class GroupClient(Client, Protocol):
 
     deserializer: Any
     key_deserializer: Any
+    on_error: Any
+    skipped: Counter[str]
 
     @property
     def group_name(self) -> str: ...

@@ -8,6 +8,7 @@ from collections.abc import Callable, Hashable
 from typing import Any
 
 from kiel import clock, futures
+from kiel.consuming import failure_actions
 from kiel.consuming.deserializer_holds import DeserializerHolds
 from kiel.consuming.failure_actions import DEAD_LETTER
 from kiel.consuming.record_deserializer import RecordDeserializer
@@ -48,7 +49,10 @@ STARTED = "started"
 
 
 class ProcessingContext:
-    """``dead_letters`` is None unless `on_failure` is "dead-letter". The runner sets ``on_start`` and ``is_halted``."""
+    """``dead_letters`` is None unless `on_error` or `on_failure` is "dead-letter".
+
+    The runner sets ``on_start`` and ``is_halted``.
+    """
 
     def __init__(
         self,
@@ -67,7 +71,9 @@ class ProcessingContext:
         self.holds = holds
         self.tracker = tracker
         self.retries = RetryTopics(options.names, topics, options.retry_later, lambda: consumer.subscribed)
-        self.dead_letters = DeadLetters(options.names, topics) if options.on_failure == DEAD_LETTER else None
+        self.on_error = failure_actions.check("on_error", consumer.on_error)
+        has_dead_letters = DEAD_LETTER in (self.on_error, options.on_failure)
+        self.dead_letters = DeadLetters(options.names, topics) if has_dead_letters else None
         self.reporter = EventReporter(options.on_event, durations, self.start_soon, self.stop)
         self.errors = RecurringErrors(self.group_name, self._is_outage)
         self.loop = asyncio.get_running_loop()
@@ -85,6 +91,10 @@ class ProcessingContext:
         It changes nothing, because an executor's thread may call it.
         """
         return not (self.is_halted or self.consumer.closing or self.stopped.done())
+
+    def is_bounded(self, source: TP) -> bool:
+        """Whether ``stop_at`` has set an end for the partition."""
+        return False
 
     def _is_outage(self) -> bool:
         return bool(self.consumer.cluster.is_out_of_reach)
@@ -175,6 +185,10 @@ class GroupProcessingContext(ProcessingContext):
             and group.assignment.fetcher.may_deliver(source)
             and group.member.is_session_valid(clock.now())
         )
+
+    def is_bounded(self, source: TP) -> bool:
+        reader = self.group.assignment.reader(source)
+        return reader is not None and reader.limit is not None
 
     def _is_outage(self) -> bool:
         return super()._is_outage() or bool(self.group.member.in_doubt)

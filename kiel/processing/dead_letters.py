@@ -107,7 +107,9 @@ class DeadLetters:
 
     async def prepare_existing(self, topics: list[str]) -> None:
         """Report a dead-letter topic that cannot be created now, not when the first record fails."""
-        self._topics.admin.check()
+        if not self._topics.admin.has_headers:
+            # Failed records are held instead.
+            return
         self._names.check_dead_letter_topics(topics)
         existing = set(await self._topics.admin.list())
         await self.prepare([topic for topic in topics if topic in existing])

@@ -53,8 +53,8 @@ class ProcessingEvent(NamedTuple):
     """The outcome of a record, or of one attempt at it, in ``process()``.
 
     ``kind`` is "done"; "failed" or "timed_out" for an attempt; "put_off" when the record was sent to a retry topic;
-    "dead_lettered" when it was sent to the dead-letter topic; or "skipped" when `on_failure` is "skip" or a callback,
-    or after ``kiel groups skip``.
+    "dead_lettered" when it was sent to the dead-letter topic; or "skipped" when `on_failure` or `on_error` is "skip"
+    or a callback, or after ``kiel groups skip``.
 
     ``attempts`` is the number of failed attempts so far. ``seconds`` is the duration of this attempt, or None if the
     event is not an attempt. ``error`` is the exception, or None.

@@ -200,6 +200,6 @@ class FailureProducer:
             # Writes in flight belong to unfinished records, which are redelivered.
             await self.producer.close(timeout_ms=0)
         except DeadlineError as error:
-            log.info("process() ended with writes in flight; their input records will be redelivered: %s", error)
+            log.info("closing with writes in flight; their input records will be redelivered: %s", error)
         finally:
             await self._admin.close()

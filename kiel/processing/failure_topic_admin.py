@@ -73,7 +73,7 @@ def needs_permission(operation: str, topic: str, alternative: str = "") -> Itera
     except AuthorizationError as error:
         if error.name.startswith(("GROUP", "TRANSACTIONAL")):
             raise
-        text = "process() needs the %s permission on this retry or dead-letter topic; grant it" % operation
+        text = "the consumer needs the %s permission on this retry or dead-letter topic; grant it" % operation
         text += ", or " + alternative if alternative else ""
         raise AuthorizationError(error.code, error.name, False, "topic " + topic, text) from error
 
@@ -153,7 +153,7 @@ class FailureTopicAdmin:
         """Raise UnsupportedVersionError if the cluster does not support record headers."""
         if not self.has_headers:
             text = "retry and dead-letter topics require record headers (Kafka 0.11 or later); "
-            text += "remove retry_later_ms, and set on_failure to 'skip', 'raise' or a callback"
+            text += "remove retry_later_ms, and set on_error and on_failure to a callback or another value"
             raise UnsupportedVersionError(text)
 
     async def list(self) -> builtins.list[str]:
@@ -257,7 +257,7 @@ class FailureTopicAdmin:
         try:
             found = await self._admin.describe_configs("topic", topic, names)
         except (BrokerError, UnsupportedVersionError) as error:
-            log.info("cannot read the configs of topic %s; process() continues without them: %s", topic, error)
+            log.info("cannot read the configs of topic %s; kiel continues without them: %s", topic, error)
             return {}
         return found[topic]
 
