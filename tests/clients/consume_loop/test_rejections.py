@@ -101,9 +101,11 @@ async def test_record_holds_its_partition_unless_on_failure_succeeds(logbook, ca
         yield gen.moment
         raise OSError("the disk is full")
 
-    with EmbeddedCluster(**({"version": "0.10.2"} if cause == "old broker" else {})) as cluster:
+    with EmbeddedCluster() as cluster:
         cluster.create_topic("t", 1)
         cluster.produce_many("t", VALUES)
+        if cause == "old broker":
+            cluster.set_api_versions("produce", 0, 2)
         if cause == "denied":
             cluster.create_topic(DLQ, 1)
             cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 1000)
