@@ -81,7 +81,7 @@ async def test_deserializer_error_skips_the_record_only_if_its_data_is_invalid(
 
     assert classify(error) == kind
     kiel_cluster.create_topic("orders")
-    is_skipped = kind == BAD_RECORD and (on_error == "skip" or consume is process)
+    is_skipped = kind == BAD_RECORD and on_error == "skip"
     expected = [0, 1, 3] if is_skipped else [0, 1, 2, 3]
     async with await create(kiel_cluster, deserializer, retry_backoff_ms=10, on_error=on_error) as consumer:
         for number in range(4):

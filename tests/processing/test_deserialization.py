@@ -48,7 +48,7 @@ def test_flaky_deserializer_keeps_records_and_key_order(orders, logbook, wrap, o
 
     async def scenario():
         await produce_orders(orders, 70)
-        consumer = member(orders, deserializer=wrap(deserialize), retry_backoff_ms=1)
+        consumer = member(orders, deserializer=wrap(deserialize), retry_backoff_ms=1, on_error="dead-letter")
         processing = consumer.process(handle, max_attempts=1, batch_wait_ms=1, **SHORT_BACKOFF, **options)
         await until(lambda: sum(map(len, handled.values())) == 69)
         assert consumer.health()["processing"]["held"] == {}

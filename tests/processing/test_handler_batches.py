@@ -90,7 +90,7 @@ def test_undecodable_record_does_not_fail_its_batch(brokers, logbook):
             for value in (b"1", b"{", b"2"):
                 producer.produce("orders", value)
         batches = []
-        consumer = member(brokers)
+        consumer = member(brokers, on_error="dead-letter")
         processing = consumer.process(
             lambda records: batches.append([each.value for each in records]), batch_size=3, batch_wait_ms=60000
         )
@@ -120,7 +120,7 @@ def test_undecodable_record_keeps_partition_order(brokers, logbook):
             await asyncio.sleep(0.05)
             done.extend(record.value for record in records)
 
-        consumer = member(brokers)
+        consumer = member(brokers, on_error="dead-letter")
         processing = consumer.process(handle, 10, "partition", batch_size=3, batch_wait_ms=50, **SHORT_BACKOFF)
         await until(lambda: len(done) == 3)
         await consumer.close()

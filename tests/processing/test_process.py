@@ -178,15 +178,17 @@ def test_uncreatable_retry_or_dead_letter_topic_raises_configuration_error(kiel_
     logbook.expect("ConfigurationError")
 
 
-def test_dead_letters_require_header_support(kiel_cluster, brokers):
+def test_failed_record_is_held_without_header_support(kiel_cluster, brokers, logbook):
     async def scenario():
         await produce_orders(brokers, 3)
         kiel_cluster.set_api_versions(0, 0, 2)
         async with member(brokers) as consumer:
-            with pytest.raises(kiel.KielError, match="Kafka 0.11"):
-                await consumer.process(lambda record: 1 / record.value, max_attempts=1)
+            processing = consumer.process(lambda record: 1 / record.value, max_attempts=1)
+            await until(lambda: consumer.health()["held"])
+        await processing
 
     asyncio.run(scenario())
+    logbook.expect("Kafka 0.11 or later; set on_failure to a callback")
 
 
 @pytest.mark.usefixtures("both_group_protocols")

@@ -167,7 +167,7 @@ async def test_registry_outage_uses_no_process_attempt_or_concurrency_slot(
     append(LONG, 0, key=key)
     append(INT, 1, key=key)
     append(-1, 2, key=key)
-    async with member(kiel_cluster, outage, key_deserializer=outage) as consumer:
+    async with member(kiel_cluster, outage, key_deserializer=outage, on_error="dead-letter") as consumer:
         running = consumer.process(lambda each: seen.append((each.key, each.value)), 1, timeout_ms=10, max_attempts=1)
         await until(lambda: hold_status(consumer)["attempts"] >= 4)
         append(INT, 9, partition=1)

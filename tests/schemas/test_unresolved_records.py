@@ -89,7 +89,7 @@ async def test_bounded_read_raises(kiel_cluster, registry, deploy, logbook):
 @async_test
 async def test_process_dead_letters(kiel_cluster, registry, deploy, logbook):
     handled = []
-    async with member(kiel_cluster, Avro(registry, OLD)) as consumer:
+    async with member(kiel_cluster, Avro(registry, OLD), on_error="dead-letter") as consumer:
         processing = consumer.process(handled.append)
         await until(lambda: len(handled) == 2 and consumer.health()["processing"]["events"]["dead_lettered"])
     await processing

@@ -35,8 +35,8 @@ async def test_process_writes_by_topic_and_counts_skips(kiel_cluster, kiel_regis
     def handle(record):
         return [kiel.Message(topic, record.value, headers=headers) for topic in formats]
 
-    async with member(kiel_cluster, int) as consumer:
-        processing = consumer.process(handle, on_failure="skip", transactional_id="t", serializer=formats)
+    async with member(kiel_cluster, int, on_error="skip") as consumer:
+        processing = consumer.process(handle, transactional_id="t", serializer=formats)
         await until(lambda: consumer.metrics().get("processing", {}).get("events", {}).get("done"))
         await until(lambda: consumer.metrics()["skipped"] == {"orders": 1})
     await processing

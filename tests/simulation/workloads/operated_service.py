@@ -135,6 +135,7 @@ class OperatedService(Operation):
         topics = re.compile(f".*{INPUT}.*") if self.has_pattern else [INPUT]
         settings = consumer_settings(process, deserializer=self.deserialize, max_wait_time=1000, **self.settings)
         settings["auto_offset_reset"] = self.offset_reset()
+        settings["on_error"] = "dead-letter"
         consumer = process.create(kiel.ManagedConsumer, GROUP, topics, **settings)
         self.consumers[process] = consumer
         options = dict(self.options, on_event=self._event_seconds and self._on_event)

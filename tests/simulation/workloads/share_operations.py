@@ -86,6 +86,7 @@ class ShareOperation(Operation):
         if self._runs_process:
             if self.has_started and self.random.random() < 0.7:
                 await self._take_batch(consumer)
+            consumer.on_error = self._note_undecodable_later
             await consumer.process(self._handle, concurrency=self._concurrency, on_failure=self._note_undecodable_later)
         while not process.stopping.done():
             try:

@@ -108,7 +108,7 @@ class ProcessApplication(Application):
         self.worker.backoff_seconds = options["backoff_ms"] / 1000
         if not self.worker.has_dead_letters:
             options["on_failure"] = lambda record, _: self._finish([record], REJECT)
-        await self._connect()
+        await self._connect(on_error=options["on_failure"])
         await self._process.call(self._process_records(options))
 
     async def _process_records(self, options):
