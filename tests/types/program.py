@@ -99,4 +99,4 @@ def loops(consumer: kiel.SingleConsumer[Order]) -> None:
     kiel.consume_until_closed(consumer, "orders", records, records=True, batch=True)
     kiel.consume_until_closed(consumer, "orders", record)  # type: ignore[arg-type]
     kiel.consume_until_closed(consumer, "orders", values)  # type: ignore[arg-type]
-    kiel.consume_until_closed(consumer, "orders", records, batch=True)  # type: ignore[arg-type]
+    kiel.consume_until_closed(consumer, "orders", records, batch=True)  # type: ignore[call-overload]
