@@ -62,10 +62,11 @@ class DeadLetterWriter:
     def __init__(self, group: str, client_settings: dict[str, Any], tasks: BackgroundTasks) -> None:
         self._names = FailureTopicNames(group)
         self._tasks = tasks
-        self._topics = failure_topics(client_settings)
+        producer = OutputProducer(None, **client_settings)
+        self._topics = FailureProducer(producer, Admin(**client_settings))
         self._dead_letters = DeadLetters(self._names, self._topics, writer="loop")
         # The record of an unfinished write is redelivered, so the process need not wait for it.
-        internal_api.disable_exit_flush(self._topics.producer)
+        internal_api.disable_exit_flush(producer)
         tasks.spawn(self._close_with_consumer())
 
     def write(self, record: Record, error: BaseException, attempts: int) -> asyncio.Task[None]:
