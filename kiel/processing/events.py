@@ -269,3 +269,20 @@ def partitions(tracker: RecordTracker, unbounded: set[Task]) -> dict[str, dict[i
             }
         found.setdefault(partition.tp[0], {})[partition.tp[1]] = status
     return found
+
+
+def retrying(tracker: RecordTracker) -> dict[str, dict[str, Any]]:
+    """Return ``health()["retrying"]``: each topic's earliest failure among its partitions' oldest records."""
+    oldest = [each.tasks[min(each.tasks)] for each in tracker.partitions() if each.tasks]
+    failed = [task for task in oldest if task.failed_at]
+    found: dict[str, dict[str, Any]] = {}
+    for task in sorted(failed, key=lambda task: task.failed_at, reverse=True):
+        topic, partition = task.tp
+        found[topic] = {
+            "partition": partition,
+            "offset": task.offset,
+            "attempts": task.attempts + task.outages,
+            "error": task.error,
+            "retrying_ms": (clock.now() - task.failed_at) * 1000,
+        }
+    return found
