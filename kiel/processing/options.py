@@ -40,7 +40,7 @@ class Options:
         self.classify = ErrorClassifier(arguments["dont_retry"], arguments["outage_errors"]).classify
         self.concurrency = required("concurrency", settings.whole, 1)
         self.ordering = required("ordering", settings.one_of, ORDERINGS)
-        self.timeout = required("timeout_ms", settings.number, 1) / 1000.0
+        self.timeout = required("handler_timeout_ms", settings.number, 1) / 1000.0
         self.max_attempts = required("max_attempts", settings.whole, 1)
         self.on_failure = required("on_failure", failure_actions.check)
         self.retry_later = _delays(arguments["retry_later_ms"], self.ordering)

@@ -95,7 +95,7 @@ async def loop(consumer, service, on_failure):
 
 
 async def process(consumer, service, on_failure):
-    await consumer.process(service.handle, timeout_ms=1000, backoff_ms=20, on_failure=on_failure)
+    await consumer.process(service.handle, handler_timeout_ms=1000, backoff_ms=20, on_failure=on_failure)
 
 
 async def managed(cluster, deserializer, **options):

@@ -51,7 +51,9 @@ def test_retry_and_same_key_records_wait_for_a_timed_out_thread(orders, logbook)
     async def scenario(pool):
         await produce_orders(orders, 2, keys=1)
         consumer = member(orders)
-        processing = consumer.process(store, executor=pool, timeout_ms=200, on_event=events.append, **SHORT_BACKOFF)
+        processing = consumer.process(
+            store, executor=pool, handler_timeout_ms=200, on_event=events.append, **SHORT_BACKOFF
+        )
         await until(lambda: consumer.health()["processing"]["stuck"])
         assert calls == [(0, 1)] and [(each.kind, each.attempts) for each in events] == [("timed_out", 1)]
         release.set()
@@ -75,7 +77,9 @@ def test_queued_executor_calls_do_not_time_out_and_are_cancelled_on_close(orders
         await produce_orders(orders, 5, keys=None)
         consumer = member(orders, rebalance_drain_ms=0)
         pool.submit(release.wait, 60)
-        processing = consumer.process(lambda record: release.wait(calls.append(1) or 60), executor=pool, timeout_ms=1)
+        processing = consumer.process(
+            lambda record: release.wait(calls.append(1) or 60), executor=pool, handler_timeout_ms=1
+        )
         await until(lambda: consumer.health()["processing"]["stuck"])
         assert consumer.health()["processing"]["stuck"] == 1
         await consumer.close()
@@ -102,14 +106,14 @@ def test_process_raises_when_every_thread_is_stuck(orders, logbook, has_rebalanc
     async def scenario(pool):
         await produce_orders(orders, 20, keys=None)
         async with member(orders, rebalance_drain_ms=0) as consumer:
-            processing = consumer.process(store, executor=pool, timeout_ms=5000 if has_rebalance else 1)
+            processing = consumer.process(store, executor=pool, handler_timeout_ms=5000 if has_rebalance else 1)
             await until(lambda: len(calls) == 2)
             if has_rebalance:
                 async with member(orders):
                     await until(lambda: logbook.records)
                     (warning,) = logbook.expect("a rebalance waited 0 s for them; raise rebalance_drain_ms")
                     assert "cancelling 2 running handlers" in warning and "in store" in warning
-            with pytest.raises(kiel.KielError, match="all 2 handlers exceeded timeout_ms.* in store"):
+            with pytest.raises(kiel.KielError, match="all 2 handlers exceeded handler_timeout_ms.* in store"):
                 await processing
 
     with ThreadPoolExecutor(2) as pool:

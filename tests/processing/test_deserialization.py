@@ -103,7 +103,11 @@ def test_pending_deserializer_neither_times_out_nor_delays_close(orders, logbook
         events = []
         consumer = member(orders, deserializer=lambda raw: lookup if raw == b"0" else 1, rebalance_drain_ms=25000)
         processing = consumer.process(
-            lambda record: asyncio.Event().wait(), timeout_ms=1, max_attempts=2, on_event=events.append, **SHORT_BACKOFF
+            lambda record: asyncio.Event().wait(),
+            handler_timeout_ms=1,
+            max_attempts=2,
+            on_event=events.append,
+            **SHORT_BACKOFF,
         )
         await until(lambda: len(events) >= 3)
         assert [event.kind for event in events] == ["timed_out", "timed_out", "dead_lettered"]

@@ -139,7 +139,7 @@ def test_timeout_is_an_outage_only_if_handler_timeout_error_is_listed(orders, lo
         await produce_orders(orders, 1)
         consumer = member(orders)
         listed = (TimeoutError, kiel.HandlerTimeoutError) if is_listed else TimeoutError
-        options = dict(SHORT_BACKOFF, timeout_ms=10, max_attempts=1, outage_errors=listed)
+        options = dict(SHORT_BACKOFF, handler_timeout_ms=10, max_attempts=1, outage_errors=listed)
         processing = consumer.process(lambda record: asyncio.sleep(60), **options)
         events = []
         await until(lambda: events.append(consumer.health()["processing"]["events"]) or sum(events[-1].values()) > 1)

@@ -142,7 +142,9 @@ def test_on_event_receives_every_event_even_if_it_raises(brokers, logbook):
             time.sleep(0.05)  # A blocking call cannot time out.
 
         consumer = member(brokers)
-        processing = consumer.process(handle, on_event=on_event, max_attempts=1, timeout_ms=300, **SHORT_BACKOFF)
+        processing = consumer.process(
+            handle, on_event=on_event, max_attempts=1, handler_timeout_ms=300, **SHORT_BACKOFF
+        )
         await until(lambda: len(events) == 5)
         counts = consumer.health()["processing"]["events"]
         await consumer.close()

@@ -145,14 +145,16 @@ def test_handler_timeout_fails_the_attempt(brokers):
         consumer = member(brokers)
         processing = consumer.process(
             handle,
-            timeout_ms=200,
+            handler_timeout_ms=200,
             max_attempts=2,
             on_failure=lambda record, error: exhausted.append((record.value, str(error))),
             **SHORT_BACKOFF,
         )
         await until(lambda: len(done) == 2 and exhausted)
         ((value, text),) = exhausted
-        assert value == b"1" and text.startswith("the handler took longer than 0.2 s (timeout_ms), waiting at test_")
+        assert value == b"1" and text.startswith(
+            "the handler took longer than 0.2 s (handler_timeout_ms), waiting at test_"
+        )
         assert text.endswith("in handle")
         await consumer.close()
         await processing
@@ -457,8 +459,8 @@ def test_process_raises_when_stuck_handlers_fill_all_concurrency_slots(brokers, 
             yield gen.sleep(600)
 
         async with member(brokers) as consumer:
-            with pytest.raises(kiel.KielError, match="all 2 handlers exceeded timeout_ms"):
-                await consumer.process(handle, concurrency=2, timeout_ms=100, **SHORT_BACKOFF)
+            with pytest.raises(kiel.KielError, match="all 2 handlers exceeded handler_timeout_ms"):
+                await consumer.process(handle, concurrency=2, handler_timeout_ms=100, **SHORT_BACKOFF)
             assert len(started) == 2 and await total_committed(brokers) == 0
 
     asyncio.run(scenario())

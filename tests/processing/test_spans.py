@@ -271,7 +271,7 @@ def test_span_records_deserialization_error_timeout_and_cancellation(brokers, sp
 
         consumer = member(brokers, rebalance_drain_ms=0, on_error="skip")
         processing = consumer.process(
-            handle, timeout_ms=300, max_attempts=1, concurrency=1, on_failure="skip", ordering="unordered"
+            handle, handler_timeout_ms=300, max_attempts=1, concurrency=1, on_failure="skip", ordering="unordered"
         )
         await until(lambda: started == [1, 2])
         await consumer.close()

@@ -295,7 +295,7 @@ def test_records_within_the_limits_of_process_pass_both_probes(orders, options):
             await asyncio.gather(*[producer.produce("orders", value, partition=value % 2) for value in range(4)])
         consumer = member(orders)
         release = asyncio.Event()
-        processing = consumer.process(lambda record: release.wait(), timeout_ms=3600000, **options)
+        processing = consumer.process(lambda record: release.wait(), handler_timeout_ms=3600000, **options)
         await until(lambda: status(consumer)["running"] + status(consumer)["waiting"] == 4)
         await asyncio.sleep(1)
         for _ in range(5):
@@ -313,7 +313,7 @@ def test_stalled_deserializer_still_fails_liveness(orders, logbook):
     async def scenario():
         await produce(orders, 1)
         consumer = member(orders, deserializer=lambda value: asyncio.Event().wait())
-        processing = consumer.process(print, timeout_ms=3600000)
+        processing = consumer.process(print, handler_timeout_ms=3600000)
         await until(lambda: any(each.is_fatal for each in health.problems(consumer, stuck_ms=1000)))
         await consumer.close()
         await processing
@@ -335,7 +335,7 @@ def test_tornado_handler_near_its_timeout_can_wait_for_shut_down(orders):
             yield kiel.shut_down(consumer)
             handled.append(record.value)
 
-        await consumer.process(handle, timeout_ms=10000)
+        await consumer.process(handle, handler_timeout_ms=10000)
         await consumer.close()
         assert await total_committed(orders) == 1
 

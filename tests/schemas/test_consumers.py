@@ -168,7 +168,9 @@ async def test_registry_outage_uses_no_process_attempt_or_concurrency_slot(
     append(INT, 1, key=key)
     append(-1, 2, key=key)
     async with member(kiel_cluster, outage, key_deserializer=outage, on_error="dead-letter") as consumer:
-        running = consumer.process(lambda each: seen.append((each.key, each.value)), 1, timeout_ms=10, max_attempts=1)
+        running = consumer.process(
+            lambda each: seen.append((each.key, each.value)), 1, handler_timeout_ms=10, max_attempts=1
+        )
         await until(lambda: hold_status(consumer)["attempts"] >= 4)
         append(INT, 9, partition=1)
         await until(lambda: seen)
@@ -189,7 +191,7 @@ async def test_transactional_process_output_waits_out_registry_outage(
     async with member(kiel_cluster, outage) as consumer:
         running = consumer.process(
             lambda each: kiel.Message("invoices", {"id": each.value}, "k"),
-            timeout_ms=10,
+            handler_timeout_ms=10,
             max_attempts=1,
             transactional_id="billing-1",
             serializer=Avro(registry, ORDER),

@@ -99,7 +99,7 @@ async def test_last_delivery_does_not_wait_for_a_stuck_handler(queue, logbook):
             with contextlib.suppress(asyncio.CancelledError):
                 await resume.wait()
 
-    processing = consumer.process(handle, timeout_ms=1000)
+    processing = consumer.process(handle, handler_timeout_ms=1000)
     await until(lambda: started)
     await other.close()
     await until(lambda: started == [1, 0])

@@ -70,7 +70,7 @@ async def test_long_job_within_its_window_and_timeout_is_not_reported(queue):
     finish = asyncio.Event()
     await queue.put(range(100))
     consumer = await queue.consumer()
-    consumer.process(lambda record: finish.wait() if record.value == 0 else None, timeout_ms=3600000)
+    consumer.process(lambda record: finish.wait() if record.value == 0 else None, handler_timeout_ms=3600000)
     await until(lambda: status(consumer)["events"]["done"] == 99)
     for _ in range(20):
         assert health.problems(consumer, stuck_ms=1000) == []

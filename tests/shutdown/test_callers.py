@@ -278,7 +278,7 @@ def test_handler_that_waits_for_shutdown_is_not_held_past_its_time_limit(cluster
     async def scenario():
         service = Service(cluster, rebalance_drain_ms=limits["drain"])
         handler = tornado_handler(lambda: service.shut_down(limits["shutdown"]), service.bill)
-        await service.start(handler, timeout_ms=limits["handler"])
+        await service.start(handler, handler_timeout_ms=limits["handler"])
         await service.assert_finished()
 
     asyncio.run(scenario())

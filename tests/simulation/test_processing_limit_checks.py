@@ -23,7 +23,7 @@ from tests.simulation.request_trace import Batch, Request
 from tests.support.processing_histories import OPTIONS, history_of, kinds
 
 LIMITS = dict(batch_size=None, max_attempts=3, backoff_ms=1000, backoff_max_ms=30000, retry_later_ms=(5000,))
-LIMITS.update(timeout_ms=300000, drain_seconds=30)
+LIMITS.update(handler_timeout_ms=300000, drain_seconds=30)
 ORIGINAL = Contents(b"a", 7, (("tag", b"a"),), 1000)
 RETRY_HEADERS = (("kiel.record.offset", b"0"), ("kiel.record.timestamp", b"1000"))
 
@@ -77,7 +77,7 @@ def test_record_must_get_its_attempts_and_its_delay(times, expected):
 
 
 @pytest.mark.parametrize(
-    "options, is_early", [({}, True), (dict(timeout_ms=500), False), (dict(drain_seconds=0.5), False)]
+    "options, is_early", [({}, True), (dict(handler_timeout_ms=500), False), (dict(drain_seconds=0.5), False)]
 )
 def test_handler_may_be_cancelled_only_after_a_timeout(options, is_early):
     history = history_of([call([0], 1, 1.5, PENDING, **options)])

@@ -269,7 +269,7 @@ def test_uncancellable_handler_fails_liveness(brokers, logbook):
                     except asyncio.CancelledError:
                         continue
 
-            processing = consumer.process(ignore_cancellation, timeout_ms=100)
+            processing = consumer.process(ignore_cancellation, handler_timeout_ms=100)
             await produce_orders(brokers, 1)
             await until(lambda: prober.probe("alive"), accept=lambda found: found[0] != 200, interval=0.05)
             assert await prober.probe("ready") == (

@@ -108,7 +108,7 @@ def _is_follower(history, job_id, routing):
 
 
 def handlers_get_their_time(history):
-    """kiel cancels a handler only after ``timeout_ms`` or ``rebalance_drain_ms``, or when process() ends.
+    """kiel cancels a handler only after ``handler_timeout_ms`` or ``rebalance_drain_ms``, or when process() ends.
 
     Manual: "Cancelling its Future cancels the handlers".
     """
@@ -121,7 +121,10 @@ def handlers_get_their_time(history):
         if call.process not in history.subjects(DISTURBED, *period):
             yield APPLIED
             drain_seconds = min(call.options["drain_seconds"], MIN_DRAIN_SECONDS)
-            if call.stopped_at - call.began_at < min(call.options["timeout_ms"] / 1000, drain_seconds) - CLOCK_SECONDS:
+            if (
+                call.stopped_at - call.began_at
+                < min(call.options["handler_timeout_ms"] / 1000, drain_seconds) - CLOCK_SECONDS
+            ):
                 yield Violation("handler cancelled early", f"{call.record_ids} at {call.stopped_at:.3f}")
 
 

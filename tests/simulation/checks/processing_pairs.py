@@ -49,7 +49,7 @@ OPTIONS = {
     "ordering=partition": _is("ordering", "partition"),
     "ordering=unordered": _is("ordering", "unordered"),
     "concurrency": lambda member: member.options["concurrency"] <= 2 and len(member.calls) > 2,
-    "timeout_ms": _has("timeout_ms", "timed_out"),
+    "handler_timeout_ms": _has("handler_timeout_ms", "timed_out"),
     "max_attempts": lambda member: member.options["max_attempts"] > 1 and any(c.attempt > 1 for c in member.calls),
     "dont_retry": _any_call(lambda call: call.is_permanent),
     "outage_errors": _any_call(lambda call: call.has_outage_error),

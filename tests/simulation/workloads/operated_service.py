@@ -49,7 +49,7 @@ class OperatedService(Operation):
             max_attempts=pick([1, 2]),
             backoff_ms=pick([100, 400]),
             backoff_max_ms=1000,
-            timeout_ms=TIMEOUT_MS,
+            handler_timeout_ms=TIMEOUT_MS,
             outage_errors=DependencyDown,
             retry_topic=pick([None, None, "{topic}-retry-{delay}"]),
             dead_letter_topic=pick([None, None, "{topic}.DLT", "input-failures"]),

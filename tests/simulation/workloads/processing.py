@@ -355,7 +355,7 @@ class Service:
             transactional_id=name if self._is_transactional else None,
             serializer=bytes if self._is_transactional else None,
             key_serializer=bytes if self._is_transactional else None,
-            timeout_ms=300000,
+            handler_timeout_ms=300000,
             dont_retry=(),
             on_failure="dead-letter",
             executor=None,

@@ -16,7 +16,7 @@ from tests.simulation.workloads.groups import INPUT, OUTPUT
 
 # Kinds of job. FLAKY fails until it reaches a retry topic, and THROTTLED until it has asked for a long backoff.
 # The handler returns early for IGNORED, even during an outage, which misleads the circuit breaker.
-# INVALID raises a wrapped ``dont_retry`` error. HANGING exceeds `timeout_ms` once, if that is set.
+# INVALID raises a wrapped ``dont_retry`` error. HANGING exceeds `handler_timeout_ms` once, if that is set.
 HEALTHY = "healthy"
 SLOW = "slow"
 FLAKY = "flaky"
@@ -183,7 +183,7 @@ class Handlers:
                 _fail_while_handling_invalid_job()
             elif job.kind == INVALID:
                 raise InvalidJob("invalid")
-            elif job.kind == HANGING and member.options["timeout_ms"] == TIMEOUT_MS:
+            elif job.kind == HANGING and member.options["handler_timeout_ms"] == TIMEOUT_MS:
                 await asyncio.sleep(0.9 * TIMEOUT_MS / 1000)
                 self.repaired.add(job.id)
                 await asyncio.sleep(TIMEOUT_MS / 1000)

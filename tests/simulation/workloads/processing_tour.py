@@ -73,7 +73,7 @@ class Tour(Service):
         self._round = dict(
             ordering=ordering,
             concurrency=pick([1, 2, 100]),
-            timeout_ms=pick([TIMEOUT_MS, TIMEOUT_MS, 300000]),
+            handler_timeout_ms=pick([TIMEOUT_MS, TIMEOUT_MS, 300000]),
             max_attempts=pick([1, 2, 2]),
             dont_retry=pick([(), InvalidJob, InvalidJob]),
             on_failure=self._on_failures[0],
