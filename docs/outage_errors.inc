@@ -15,6 +15,8 @@ raise ConnectionError for it in your handler.
      - ``asyncpg.ConnectionDoesNotExistError``, ``asyncpg.CannotConnectNowError``, ``socket.gaierror``
    * - PyMySQL, aiomysql
      - ``pymysql.OperationalError``
+   * - sqlite3
+     - ``sqlite3.OperationalError``
    * - SQLAlchemy, Django
      - The driver's classes
    * - PyMongo
@@ -41,4 +43,5 @@ Some bad records also match:
 - psycopg 3: A value too large for its index. Add ``psycopg.errors.ProgramLimitExceeded`` to ``dont_retry``.
 - psycopg2: A value too large for its index. Add ``psycopg2.errors.ProgramLimitExceeded`` to ``dont_retry``.
 - PyMySQL, aiomysql: Some invalid values, such as a date (``error.args[0] == 1292``). Raise ``kiel.Reject`` for those codes.
+- sqlite3: Errors in your SQL, such as a missing column. Those records wait until you fix the statement.
 - grpcio: Every status matches. Raise ``kiel.Reject`` if ``error.code()`` blames the record, as INVALID_ARGUMENT does.
