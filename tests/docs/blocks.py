@@ -36,9 +36,15 @@ def containing(name, text):
     return block
 
 
-def with_languages(name):
-    """Return (language, text) for each code block of a reStructuredText page."""
-    found = re.findall(RST.replace("python", r"(\w+)"), page(name))
+def section(name, heading):
+    """Return the text of a second-level section of a reStructuredText page."""
+    body = page(name).split("\n%s\n%s\n" % (heading, "-" * len(heading)))[1]
+    return re.split(r"(?m)^.+\n-{3,}$", body)[0]
+
+
+def with_languages(name, heading=None):
+    """Return (language, text) for each code block of a reStructuredText page, or of one of its sections."""
+    found = re.findall(RST.replace("python", r"(\w+)"), section(name, heading) if heading else page(name))
     return [(language, textwrap.dedent(block).strip("\n") + "\n") for language, block in found]
 
 

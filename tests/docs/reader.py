@@ -9,13 +9,12 @@ import subprocess
 import sys
 
 from tests.docs import blocks
-from tests.support import needs, process
+from tests.support import process
 from tests.support.kafka import free_ports
 from tests.support.waiting import block_until
 
-INSTALL_COMMANDS = ("git clone ", "python3 -m venv ", "source ", "pip install ")
+CLUSTER_COMMANDS = ("python -m kiel.testing ", "python servers.py")
 SERVICE_COMMANDS = ("python app.py", "uvicorn ")
-SHELL_STATE_COMMANDS = ("cd ", "source ")
 TIMEOUT_SECONDS = 60
 
 
@@ -37,20 +36,16 @@ def expect_output(read_output, expected):
 
 
 class Reader:
-    """The reader's folder and three terminals. Unless `installs` is set, they use the tests' own environment."""
+    """The reader's folder and three terminals. They use the tests' own environment."""
 
-    def __init__(self, folder, installs):
+    def __init__(self, folder):
         self._directory = folder
         self.cluster = process.Server("tutorial-cluster-")
         self.service = process.Server("tutorial-service-")
-        self._installs = installs
         self._shell_state = ["cd " + shlex.quote(str(folder))]
-        self._shell_state.append("unset PAYMENTS_BROKERS CHECKOUT_BROKERS CHECKOUT_SHUTDOWN_DELAY_MS")
-        if installs:
-            self._shell_state += ["unset PYTHONPATH KIEL_PURE", "export CFLAGS=-O0"]  # compiles much faster
-        else:
-            # Type checkers cannot follow the import hook of an editable installation.
-            self._shell_state.append("export PYTHONPATH=" + shlex.quote(blocks.ROOT))
+        self._shell_state.append("unset PAYMENTS_BROKERS")
+        # Type checkers cannot follow the import hook of an editable installation.
+        self._shell_state.append("export PYTHONPATH=" + shlex.quote(blocks.ROOT))
         self._shell_state.append("export PYRIGHT_PYTHON_IGNORE_WARNINGS=1")  # skips its online check for a new version
         self._shell_state.append('export PATH=%s:"$PATH"' % shlex.quote(os.path.dirname(sys.executable)))
         self._earlier_log_length = 0
@@ -85,13 +80,7 @@ class Reader:
                 self._enter(line[len("$ ") :], output)
 
     def _enter(self, command, output):
-        if command.startswith(INSTALL_COMMANDS) and not self._installs:
-            return
-        if command.startswith("cd "):
-            self._directory /= command[len("cd ") :]
-        if command.startswith(SHELL_STATE_COMMANDS):
-            self._shell_state.append(command)
-        elif command.startswith("python -m kiel.testing "):
+        if command.startswith(CLUSTER_COMMANDS):
             self.cluster.start(self._in_shell("exec %s" % command))
             expect_output(self.cluster.log, output.splitlines())
         elif command.startswith(SERVICE_COMMANDS):
@@ -114,21 +103,18 @@ class Reader:
         return done.stdout
 
 
-def follow_page(page, folder, installs):
-    """Follow every code block of a page in an empty folder, on free ports, and return the service's log."""
-    if installs and not os.path.exists(os.path.join(blocks.ROOT, ".git")):
-        needs.missing("the source tree is not a git clone")
+def follow_page(page, folder, section=None):
+    """Follow the code blocks of a page or of its section in an empty folder, and return the service's log."""
     broker_port, http_port = free_ports(2)
     replacements = {
         "9092": str(broker_port),
         "listen(8888)": 'listen(%d, "127.0.0.1")' % http_port,
         "8888": str(http_port),
         "curl ": "curl --noproxy localhost ",
-        "KIEL_REPOSITORY": shlex.quote(blocks.ROOT),
     }
     placeholder = re.compile("|".join(map(re.escape, replacements)))
-    reader = Reader(folder, installs)
+    reader = Reader(folder)
     with contextlib.closing(reader.cluster), contextlib.closing(reader.service):
-        for language, text in blocks.with_languages(page):
+        for language, text in blocks.with_languages(page, section):
             reader.follow(language, placeholder.sub(lambda match: replacements[match[0]], text))
         return reader.service.log()

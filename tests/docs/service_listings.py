@@ -18,13 +18,15 @@ RUNS_A_SERVICE = re.compile(
 )
 # These show a call or a test, and leave the process's start and end to other code.
 FRAGMENTS = [
+    ("docs/consuming.rst", "def show_all"),
+    ("docs/integration.rst", "# test_service.py"),
     ("docs/processing.rst", "await serve()"),
     ("docs/processing.rst", "batch_size=500"),
     ("docs/testing.rst", "def test_billing"),
-    ("docs/tornado.rst", "def show_all"),
     ("docs/tracing.rst", "tracing.extract"),
     ("docs/transactions.rst", "async def convert"),
-    ("docs/typed_service.rst", "# test_service.py"),
+    ("docs/tutorial.rst", "# test_billing.py"),
+    ("docs/tutorial.rst", "# replay.py"),  # ends with its topic; test_tutorial.py runs it
 ]
 
 OWN_LOOP = "consume()"
@@ -37,7 +39,8 @@ FAILS = "the service exits with an error"
 STOPS = "the service exits as after SIGTERM, so its page must name a restart policy"
 REPLACES_WORKER = "the host starts a new worker"
 
-EXISTING = "docs/existing_application.rst"
+SHUTDOWN = "docs/shutdown.rst"
+INTEGRATION = "docs/integration.rst"
 
 
 class Listing:
@@ -292,7 +295,7 @@ UVICORN_STATUSES = 0, -signal.SIGTERM, -signal.SIGINT
 def dashboard(host):
     return Listing(
         host,
-        {"dashboard/app_hooks.py": [(EXISTING, "on_server_loaded")], "dashboard/main.py": []},
+        {"dashboard/app_hooks.py": [(INTEGRATION, "on_server_loaded")], "dashboard/main.py": []},
         [("orders.append", VALUE_HANDLER)],
         command=DASHBOARD % host,
         forking=DASHBOARD % host + " --num-procs 2",
@@ -307,15 +310,9 @@ def dashboard(host):
 LISTINGS = [
     Listing(
         "readme",
-        [("README.md", "def bill_orders")],
+        [("README.md", "def bill(")],
         [('print("billed: " + order["item"])', 'probe.work(order["id"])'), (README_SERVERS, OWN_SERVERS)],
-        loop=OWN_LOOP,
-    ),
-    Listing(
-        "quickstart",
-        ["import logging; logging.basicConfig()", ("docs/quickstart.rst", "run_sync")],
-        [("print(order)", 'probe.work(order["id"])'), ("range(3)", "range(0)")],
-        loop=OWN_LOOP,
+        loop=CONSUME_LOOP,
     ),
     Listing(
         "upgrading",
@@ -338,27 +335,27 @@ LISTINGS = [
     ),
     Listing(
         "own_signal_handler",
-        [(EXISTING, "def serve("), TORNADO_APPLICATION, SERVE % "bill_orders()"],
+        [(SHUTDOWN, "def serve("), TORNADO_APPLICATION, SERVE % "bill_orders()"],
         forking="service.py --fork",
         forwards_signals=False,
         loop=OWN_LOOP,
     ),
     Listing(
         "own_signal_handler_with_process",
-        [(EXISTING, "def serve("), TORNADO_APPLICATION, SERVE % SERVE_PROCESS],
+        [(SHUTDOWN, "def serve("), TORNADO_APPLICATION, SERVE % SERVE_PROCESS],
         [('"localhost:2181"', '"localhost:2181", topics=["orders"]')],
         loop=PROCESS,
     ),
     Listing(
         "ioloop_start",
-        [(EXISTING, "def run(main)"), TORNADO_APPLICATION, RUN_MAIN],
+        [(SHUTDOWN, "def run(main)"), TORNADO_APPLICATION, RUN_MAIN],
         forking="service.py --fork",
         forwards_signals=False,
         loop=OWN_LOOP,
     ),
     Listing(
         "typed_service",
-        [("docs/typed_service.rst", "# service.py")],
+        [(INTEGRATION, "# service.py")],
         [before("await charge(", "record.value.id")],
         command=UVICORN,
         forking=UVICORN + " --workers 2",
@@ -371,7 +368,7 @@ LISTINGS = [
     dashboard("panel"),
     Listing(
         "jupyter",
-        {"service.py": [NOTEBOOK], "cell.py": ["import kiel", (EXISTING, "seen = []")]},
+        {"service.py": [NOTEBOOK], "cell.py": ["import kiel", (INTEGRATION, "seen = []")]},
         [("seen.append", VALUE_HANDLER)],
         signals=[signal.SIGINT],
         exit_errors=[],
@@ -383,7 +380,7 @@ LISTINGS = [
     Listing(
         "flask",
         {
-            "service.py": [(EXISTING, "def consume_in_thread"), FLASK_APPLICATION],
+            "service.py": [(INTEGRATION, "def consume_in_thread"), FLASK_APPLICATION],
             "gunicorn.conf.py": [FLASK_CONFIGURATION],
         },
         command=GUNICORN + "service:app",
@@ -395,7 +392,7 @@ LISTINGS = [
     ),
     Listing(
         "streamlit",
-        [(EXISTING, "def consume_in_thread"), STREAMLIT_APPLICATION],
+        [(INTEGRATION, "def consume_in_thread"), STREAMLIT_APPLICATION],
         command=STREAMLIT,
         first_request="GET /_stcore/script-health-check",
         after_failure=STOPS,
@@ -405,7 +402,7 @@ LISTINGS = [
     ),
     Listing(
         "dask",
-        ["import signal, sys, threading, distributed, kiel", (EXISTING, "WorkerPlugin"), DASK_JOB],
+        ["import signal, sys, threading, distributed, kiel", (INTEGRATION, "WorkerPlugin"), DASK_JOB],
         command="service.py 1",
         forking="service.py 2",
         exit_errors=[],  # Ctrl-C raises KeyboardInterrupt in Dask's workers.
@@ -445,23 +442,11 @@ LISTINGS = [
         group="sales",
     ),
     Listing(
-        "tutorial_step_1",
-        {
-            "service.py": [("docs/tutorial.rst", "run_until_stopped(server, producer)")],
-            "orders.py": [("docs/tutorial.rst", "# orders.py")],
-        },
-        [before('await self.settings["producer"]', 'order["id"]')],
-        source="POST /orders",
-    ),
-    Listing(
         "tutorial",
-        {
-            "service.py": [("docs/tutorial.rst", "DELAY_MS")],
-            "orders.py": [("docs/tutorial.rst", "# orders.py")],
-            "billing.py": [("docs/tutorial.rst", "# billing.py")],
-        },
-        [before("await charge(", RECORD_ID)],
-        loop=PROCESS,
+        {"service.py": [("docs/tutorial.rst", "# app.py")], "billing.py": [("docs/tutorial.rst", "# billing.py")]},
+        [before('logging.info("charged', 'order["id"]')],
+        command="service.py localhost:2181",
+        loop=CONSUME_LOOP,
     ),
     Listing(
         "responder",

@@ -27,28 +27,26 @@ from tests.support.token_issuer import TokenIssuer
 from tests.support.waiting import until
 
 # (page, identifying string) for each code block that a test runs.
-COVERED = {("docs/quickstart.rst", "run_sync")}  # by test_quickstart.py
+COVERED = {("README.md", "def bill("), ("docs/quickstart.rst", "def bill(")}  # by test_tornado_guide.py
 COVERED.update(("docs/transactions.rst", text) for text in blocks.TRANSACTIONS)  # by test_transactions.py
 COVERED.add(("docs/transaction_reference.rst", "async def add_up"))  # by test_transactions.py
 COVERED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web.py
 COVERED.update(("docs/streams.rst", text) for text in blocks.STREAMS)  # by test_web.py
 COVERED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics.py
 COVERED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test_tracing.py
-COVERED.update([("README.md", "def bill_orders"), ("docs/tornado.rst", "")])  # by test_tornado_guide.py
-COVERED.add(("README.md", "print(await "))  # by test_quickstart.py
+COVERED.add(("docs/consuming.rst", "def show_all"))  # by test_tornado_guide.py
 COVERED.add(("docs/share_groups.rst", ""))  # by test_share_groups.py
 COVERED.add(("docs/blocking.rst", "Celery("))  # by tests/blocking/test_servers.py
 COVERED.update(("docs/blocking.rst", text) for text in ("BaseCommand", "JsonResponse"))  # by test_django.py
 COVERED.add(("docs/testing.rst", ""))  # every block, by test_testing.py
 COVERED.add(("docs/schemas.rst", ""))  # every block, by test_schemas.py
 COVERED.add(("docs/tutorial.rst", ""))  # every block, by test_tutorial.py
-COVERED.add(("docs/typed_service.rst", ""))  # every block, by test_typed_service.py
-COVERED.add(("docs/index.rst", "EmbeddedCluster"))  # by test_quickstart.py
+COVERED.add(("docs/integration.rst", "service.py"))  # by test_typed_service.py
 COVERED.add(("docs/recipes.rst", ""))  # every block, by test_recipes.py
 COVERED.add(("docs/deployment.rst", "worker_exit"))  # by test_gunicorn.py
-COVERED.update(("docs/existing_application.rst", text) for text in blocks.HOSTS)  # by test_hosts.py
-COVERED.add(("docs/existing_application.rst", "def run(main)"))  # by test_tornado_guide.py
-COVERED.add(("docs/existing_application.rst", "def serve("))  # by tests/shutdown/test_hosts.py
+COVERED.update(("docs/integration.rst", text) for text in blocks.HOSTS)  # by test_hosts.py
+COVERED.add(("docs/shutdown.rst", "def run(main)"))  # by test_tornado_guide.py
+COVERED.add(("docs/shutdown.rst", "def serve("))  # by tests/shutdown/test_hosts.py
 
 # Run by tests/kafka/test_kiel_0_9_api.py and tests/clients/subclasses/test_kiel_0_9_arguments.py
 COVERED.update(("docs/extending.rst", text) for text in ("Locating", "ThrottleAware", "Failover"))
@@ -123,7 +121,7 @@ def test_consumer_group_example_handles_each_record_once(application, code):
     assert application.has_handled_each_once()
 
 
-@with_blocks("docs/manual_assignment.rst", "partitions=", "set_offsets")
+@with_blocks("docs/consuming.rst", "partitions=", "set_offsets")
 def test_manual_assignment_examples_handle_the_listed_partitions_and_copy_their_offsets(kiel_cluster, code):
     application = Application(kiel_cluster.brokers)
     kiel_cluster.create_topic("orders", 4)
@@ -141,7 +139,7 @@ def test_manual_assignment_examples_handle_the_listed_partitions_and_copy_their_
     assert sorted(application.handled) == [0, 1, 2]
 
 
-@with_blocks("docs/subscriptions.rst", "wait_until_ready")
+@with_blocks("docs/groups.rst", "wait_until_ready")
 def test_subscribe_example_handles_each_record_of_the_added_topic_once(application, kiel_cluster, code):
     kiel_cluster.create_topic("refunds")
 
@@ -153,7 +151,7 @@ def test_subscribe_example_handles_each_record_of_the_added_topic_once(applicati
     assert application.has_handled_each_once()
 
 
-@with_blocks("docs/subscriptions.rst", "feed.subscribe")
+@with_blocks("docs/groups.rst", "feed.subscribe")
 def test_pattern_example_handles_each_record_once(application, kiel_cluster, code):
     kiel_cluster.create_topic("room.lobby")
 
@@ -308,7 +306,7 @@ def test_loops_over_several_topics_read_beside_an_idle_topic(application, kiel_c
     assert application.has_handled_each_once()
 
 
-@with_blocks("docs/consumer_reference.rst", "midnight")
+@with_blocks("docs/consuming.rst", "midnight")
 def test_members_that_start_apart_finish_a_job_over_two_topics(kiel_cluster, code):
     application = Application(kiel_cluster.brokers)
     topics = ["orders", "events"]
@@ -337,7 +335,7 @@ def test_members_that_start_apart_finish_a_job_over_two_topics(kiel_cluster, cod
     assert application.handled == [1] * 4
 
 
-@with_blocks("docs/consuming.rst", "stop_at")
+@with_blocks("docs/consuming.rst", "timedelta")
 def test_replay_example_prints_the_recent_records(application, kiel_cluster, code, capsys):
     kiel_cluster.produce("orders", "old", timestamp=1600000000000)
     kiel_cluster.produce("orders", "recent")
@@ -489,7 +487,7 @@ def test_rotating_mechanism_authenticates_with_the_current_password(application,
     asyncio.run(scenario())
 
 
-# The pattern of docs/typed_service.rst, with a consume loop
+# The FastAPI pattern of docs/integration.rst, with a consume loop
 LIFESPAN = """
 @contextlib.asynccontextmanager
 async def lifespan(app):

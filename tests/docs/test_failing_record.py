@@ -1,4 +1,4 @@
-"""Follows the troubleshooting page's procedure for a record that keeps failing, on real servers."""
+"""Follows the manual's procedure for a record that keeps failing, on real servers."""
 
 import asyncio
 import json
@@ -14,7 +14,7 @@ from tests.docs import blocks
 from tests.support import commands
 from tests.support.waiting import until
 
-PROCEDURE = blocks.page("docs/troubleshooting.rst").split(".. _failing-record:")[1].split("One partition is stuck")[0]
+PROCEDURE = blocks.section("docs/failures.rst", "Skipping a record that keeps failing")
 LOG_LINE, SKIP, REPLAY = re.findall(r"(?m)^ {4}(\S.*)", PROCEDURE)[:3]
 BAD_ORDER = {"item": "tea"}
 

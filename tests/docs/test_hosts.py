@@ -1,4 +1,4 @@
-"""Runs the listings of docs/existing_application.rst in the real hosts, against real Kafka."""
+"""Runs the listings of docs/integration.rst in the real hosts, against real Kafka."""
 
 import asyncio
 import contextlib
@@ -88,7 +88,7 @@ class Host:
             kafka.create_topic(topic)
 
     def listing(self, text):
-        code = blocks.containing("docs/existing_application.rst", text).replace("localhost:9092", self._brokers[0])
+        code = blocks.containing("docs/integration.rst", text).replace("localhost:9092", self._brokers[0])
         for name in "orders", "dashboard", "notebook", "billing":
             code = code.replace('"%s"' % name, repr(self.name))
         return code

@@ -15,6 +15,31 @@ from tests.docs.web_application import WebApplication
 from tests.support import needs
 from tests.support.waiting import until
 
+ROUND_TRIP = """
+from tornado import gen, ioloop
+
+import kiel
+from kiel.testing import EmbeddedCluster, EmbeddedZooKeeper
+
+@gen.coroutine
+def main(brokers, zk_hosts):
+    producer = kiel.Producer(brokers)
+    consumer = kiel.GroupedConsumer(brokers, "billing", zk_hosts, topics=["orders"])
+    yield [producer.connect(), consumer.connect()]
+
+    for number in range(3):
+        yield producer.produce("orders", {"number": number})
+        orders = yield consumer.consume("orders", timeout_ms=30000)
+        for order in orders:
+            print(order)
+        consumer.acknowledge("orders")
+
+    yield [producer.close(), consumer.close()]
+
+with EmbeddedCluster() as cluster, EmbeddedZooKeeper() as zookeeper:
+    cluster.create_topic("orders")
+    ioloop.IOLoop.current().run_sync(lambda: main(cluster.brokers, zookeeper.hosts))
+"""
 PRINT_IMPLEMENTATION = "from kiel.protocol.records import chosen; print(chosen.implementation)"
 URL = "https://example.com/kiel"
 
@@ -75,12 +100,12 @@ async def check_processing_service(python, cluster):
 
 
 @pytest.mark.parametrize("from_git", [False, True], ids=["wheel", "git"])
-def test_installed_package_runs_the_introductory_programs(clone, from_git, tmp_path, kiel_cluster):
+def test_installed_package_produces_and_consumes(clone, from_git, tmp_path, kiel_cluster):
     call(sys.executable, "-m", "venv", tmp_path / "env")
     python = tmp_path / "env/bin/python"
     program = tmp_path / "program.py"
     packages = clone / "dist"
-    program.write_text(blocks.python("docs/index.rst")[0])
+    program.write_text(ROUND_TRIP)
     (sdist,) = packages.glob("*.tar.gz")
     (wheel,) = packages.glob("*-manylinux*.whl")
 

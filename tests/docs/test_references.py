@@ -39,6 +39,6 @@ def test_pages_that_the_source_and_changelog_name_exist():
     assert [page for page in pages if not (ROOT / "docs" / (page + ".rst")).exists()] == []
 
 
-def test_front_page_lists_at_most_35_pages():
+def test_front_page_lists_at_most_45_pages():
     contents = blocks.page("docs/index.rst").partition(".. toctree::")[2]
-    assert 0 < len(re.findall(r"(?m)^   \w", contents)) <= 35
+    assert 0 < len(re.findall(r"(?m)^   \w", contents)) <= 45

@@ -1,4 +1,4 @@
-"""Follows the guide to a typed service, which runs its test, mypy --strict and pyright."""
+"""Follows the FastAPI guide, which runs its test, mypy --strict and pyright."""
 
 import subprocess
 import sys
@@ -8,7 +8,7 @@ import pytest
 from tests.docs import blocks
 from tests.docs.reader import follow_page
 
-PAGE = "docs/typed_service.rst"
+PAGE = "docs/integration.rst"
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded, pytest.mark.timeout(900)]
 
@@ -20,9 +20,8 @@ def shared_mypy_cache(tmp_path_factory, monkeypatch):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("installs", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["installed", "install"])
-def test_every_step_of_the_guide_runs(tmp_path, installs):
-    log = follow_page(PAGE, tmp_path, installs)
+def test_every_step_of_the_guide_runs(tmp_path):
+    log = follow_page(PAGE, tmp_path, "FastAPI")
     assert log.count("charged 1200 cents for order 1") == 1
     assert "Traceback" not in log
 
@@ -35,7 +34,7 @@ def test_every_step_of_the_guide_runs(tmp_path, installs):
 def test_type_checker_rejects_misspelled_field_and_handler_for_another_model(tmp_path, monkeypatch, checker):
     monkeypatch.setenv("PYTHONPATH", blocks.ROOT)
     monkeypatch.setenv("PYRIGHT_PYTHON_IGNORE_WARNINGS", "1")
-    source = blocks.files(PAGE)["service.py"].replace("record.value.cents", "record.value.cent")
+    source = blocks.containing(PAGE, "# service.py").replace("record.value.cents", "record.value.cent")
     source = source.replace("deserializer=Json(Order)", "deserializer=Json(BaseModel)")
     (tmp_path / "service.py").write_text(source)
     done = subprocess.run([sys.executable, "-m", *checker, "service.py"], cwd=tmp_path, capture_output=True, text=True)

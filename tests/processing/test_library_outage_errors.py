@@ -11,6 +11,7 @@ import pkgutil
 import re
 import socket
 import socketserver
+import sqlite3
 import struct
 import threading
 from concurrent.futures import ProcessPoolExecutor
@@ -379,7 +380,25 @@ def in_child():
 
 
 def test_every_row_is_tested():
-    assert set(read_table()[1]) == {library for libraries, _ in CLIENTS.values() for library in libraries}
+    assert set(read_table()[1]) == {"sqlite3"} | {library for libraries, _ in CLIENTS.values() for library in libraries}
+
+
+def test_locked_or_unreachable_sqlite_file_is_an_outage(tmp_path):
+    classifier = ErrorClassifier((), classes_in(read_table()[1]["sqlite3"][0]))
+
+    def verdict(path, statement):
+        with pytest.raises(sqlite3.Error) as raised, contextlib.closing(sqlite3.connect(path, timeout=0)) as database:
+            database.execute(statement)
+        return classifier.classify(raised.value).kind
+
+    path, insert = tmp_path / "orders.db", "INSERT INTO orders VALUES (NULL)"
+    with contextlib.closing(sqlite3.connect(path)) as owner:
+        owner.execute("CREATE TABLE orders (id NOT NULL)")
+        assert verdict(path, insert) == ORDINARY
+        assert verdict(path, "SELECT total FROM orders") == OUTAGE  # as the table's note warns
+        owner.execute("BEGIN EXCLUSIVE")
+        assert verdict(path, insert) == OUTAGE
+    assert verdict(tmp_path / "unmounted" / "orders.db", insert) == OUTAGE
 
 
 @pytest.mark.release

@@ -78,7 +78,7 @@ def create_backlog(cluster):
 
 def source():
     path = "import sys; sys.path.insert(0, %r)\n" % blocks.ROOT
-    return path + blocks.containing("docs/existing_application.rst", "def serve(") + SERVICE
+    return path + blocks.containing("docs/shutdown.rst", "def serve(") + SERVICE
 
 
 def committed_offset(cluster):
