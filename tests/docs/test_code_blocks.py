@@ -29,7 +29,7 @@ from tests.support.waiting import until
 # (page, identifying string) for each code block that a test runs.
 COVERED = {("README.md", "def bill("), ("docs/quickstart.rst", "def bill(")}  # by test_tornado_guide.py
 COVERED.update(("docs/transactions.rst", text) for text in blocks.TRANSACTIONS)  # by test_transactions.py
-COVERED.add(("docs/transaction_reference.rst", "async def add_up"))  # by test_transactions.py
+COVERED.add(("docs/transactions.rst", "async def add_up"))  # by test_transactions.py
 COVERED.update(("docs/web.rst", text) for text in blocks.WEB)  # by test_web.py
 COVERED.update(("docs/streams.rst", text) for text in blocks.STREAMS)  # by test_web.py
 COVERED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics.py

@@ -251,7 +251,7 @@ def test_one_producer_per_partition_is_exactly_once(trial):
         # As before Kafka 2.5, the broker does not learn the member's generation, so only the transactional id fences.
         member.trial.cluster.set_api_versions("txn_offset_commit", 0, 2)
         names = await member.run_block(
-            recipe("docs/transaction_reference.rst", "async def add_up"), sum=sum_with_failure_point(member)
+            recipe("docs/transactions.rst", "async def add_up"), sum=sum_with_failure_point(member)
         )
         consumer = kiel.ManagedConsumer(
             names["BROKERS"],
