@@ -11,7 +11,6 @@ import time
 import kiel
 
 DIRECTORY = os.path.dirname(os.path.abspath(__file__))
-HANDLER_TIMEOUT_MS = 1000
 
 # The test can lock this file once every process of the service has exited.
 _running = open(os.path.join(DIRECTORY, "running"), "a")
@@ -25,14 +24,12 @@ def report(event, order_id="-"):
 
 
 def work(order_id, produces_last=True):
-    if order_id in ("raise", "reject", "hang"):
+    if order_id in ("raise", "reject"):
         report("failing", order_id)
     if order_id == "raise":
         raise ValueError("the handler has a bug")
     if order_id == "reject":
         raise kiel.Reject("the order is invalid")
-    if order_id == "hang":
-        time.sleep(1.5 * HANDLER_TIMEOUT_MS / 1000)
     if order_id == "compute":
         _produce_without_waiting("before")
         _compute()

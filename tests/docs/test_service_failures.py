@@ -137,9 +137,9 @@ def loop_fails_later(service):
         service.cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 100)
         error = "stopped with an error: .* cannot be written to topic dlq"
     else:
-        service.submit("hang")
-        service.wrap("kiel.consume_until_closed", "probe.overriding(%s, handler_timeout_ms=probe.HANDLER_TIMEOUT_MS)")
-        error = "has stopped: .*handler_timeout_ms"
+        service.submit("reject", partition=1)
+        service.wrap("kiel.consume_until_closed", 'probe.overriding(%s, on_failure="raise")')
+        error = "has stopped: .*the order is invalid"
     start_counting_consumers(service)
     service.wait_while_running(lambda: service.reported("failing"))
     assert_failure_is_not_hidden(service, error)
