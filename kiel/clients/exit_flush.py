@@ -3,6 +3,11 @@
 Running that loop again would also run the application's handlers and consumers. The records therefore move to a
 successor on a private loop. Batches keep their sequence numbers, so the broker recognizes those that it has written.
 The records' Futures belong to the old loop, and never end.
+
+At exit and on Windows, the flush uses a private event loop. Your stopped loop does not run again, so no handler,
+consumer or done-callback runs, and the producer is closed afterwards. Serializers, partitioners and token providers
+still run. The flush at exit replaces a configured ``ThreadedResolver`` with Tornado's default resolver. Without
+idempotence, a batch whose response takes over 1 s is stored twice.
 """
 
 # This module is a part of Producer, and moves the components' state from one instance to another.

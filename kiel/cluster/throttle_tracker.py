@@ -1,4 +1,8 @@
-"""Reports the time for which brokers throttle a client that exceeds a quota."""
+"""Reports the time for which brokers throttle a client that exceeds a quota.
+
+After five seconds of quota throttling, kiel warns once. A consumer also sets ``health()["throttled_ms"]``, which fails
+no probe. A producer with ``required_acks=0`` gets no responses, so it cannot report throttling.
+"""
 
 from typing import Any
 

@@ -1,4 +1,14 @@
-"""Caches topic metadata, and rejects stale metadata from lagging brokers."""
+"""Caches topic metadata, and rejects stale metadata from lagging brokers.
+
+A consumer notices a deleted topic at the topic's next fetch or, for paused and revoked partitions, within
+``metadata_max_age_ms``. A KIP-848 member reads the new topic until its next heartbeat, so the next owner may repeat
+those records.
+
+When a producer notices a recreated topic, an idempotent producer takes a new id. Before Kafka 3.7, a batch that was
+sent to the old topic's leader fails with UncertainError. If the new topic has fewer partitions, records that kiel had
+assigned to the removed ones fail immediately. On multi-broker clusters before Kafka 2.8, they fail after
+``delivery_timeout_ms``.
+"""
 
 import collections
 from collections.abc import Callable, Container, Iterator

@@ -5,6 +5,9 @@ same holds for a truncated log on brokers without leader epochs. ``log_check.py`
 
 kiel's own commit metadata has the tag `` kiel-record=COMMITTED,OFFSET,CHECKSUM``. It applies only to the committed
 offset in its first field, because a tool may change an offset and keep the metadata.
+
+The checksum is the CRC-32 of the key and value of the last delivered record. The tag precedes ``kiel-start``, and is
+omitted first if the metadata is too large.
 """
 
 import collections

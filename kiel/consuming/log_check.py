@@ -10,6 +10,31 @@ the record before its position.
 A deletion fails no fetch if the topic is recreated and refilled during one long poll, or between two fetches. If there
 was time for that, the reader's next records are accepted only after a probe, which compares the Header of an earlier
 batch or message. Compaction and recompression change a Header too, so a failed probe only makes the reader suspect.
+
+If the record differs, or the log ends before it, kiel logs a warning and by default reads the partition from the
+beginning. The policies ``"latest"`` and ``"nearest"`` keep an offset that the new log contains, which skips the records
+before it. ``"none"`` raises ``NoOffsetsError``.
+
+kiel keeps the offset in these cases, even if the log was replaced:
+
+- The record is identical, or compaction or retention has deleted it.
+- The commit has no tag, and the log was replaced before the consumer first fetched from it. Offsets in ZooKeeper, your
+  own metadata, ``kiel groups reset`` and kiel 0.19 and earlier have no tag.
+- You chose the offset after the log was replaced, for example with ``seek()``.
+- The log was replaced faster than kiel assumes below.
+
+A topic can also be recreated and refilled without a failed fetch: during one long poll, or while its partition is
+paused. kiel assumes that this takes 50 ms, and 1 s more per million records before the position. After such an
+interval, it probes the log before it accepts the partition's next records: it compares the header of an earlier message
+or batch, and starts the check if that has changed.
+
+- Before Kafka 0.11, a probe fetches 16 bytes per partition. On a quiet topic, this adds one small request to each
+  response that has records.
+- From Kafka 0.11, a probe fetches a whole batch. kiel sends one only if the interval exceeds 1.5 s, or the next batch
+  starts before the position. A consumer that keeps fetching with the default ``max_wait_time`` sends none.
+
+If a probe fails or shows a change, but the check finds the same record, kiel accepts the next records without another
+probe.
 """
 
 import collections

@@ -1,4 +1,7 @@
-"""Remembers the retained offsets that out-of-range resets have skipped, so that ``stop_at()`` can report them."""
+"""Remembers the retained offsets that out-of-range resets have skipped, so that ``stop_at()`` can report them.
+
+A bounded read that such a reset has cut reads the rest of its range, and then raises NoOffsetsError.
+"""
 
 from collections.abc import Callable
 

@@ -1,4 +1,10 @@
-"""Recognizes an application's explicit offset that comes from a deleted topic of the same name."""
+"""Recognizes an application's explicit offset that comes from a deleted topic of the same name.
+
+An explicit offset carries no topic id. ``commit_offsets()`` raises ``CommitFailedError`` if this consumer reached the
+offset in the deleted topic, but has not reached it in the new one. To commit such an offset deliberately, ``seek()`` to
+it first. kiel forgets a deleted topic's offsets when you remove it from the subscription, or about 30 s after a pattern
+has stopped finding it.
+"""
 
 from collections.abc import Callable
 

@@ -1,4 +1,8 @@
-"""Keeps a second seek from skipping the records whose transactional output a rewind has aborted."""
+"""Keeps a second seek from skipping the records whose transactional output a rewind has aborted.
+
+If the application seeks forward before the replay has finished, those records get no output. That takes a seek beyond
+the old position, or one after ``process()`` has ended. kiel does not always warn.
+"""
 
 from typing import NamedTuple
 

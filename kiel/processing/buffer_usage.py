@@ -7,6 +7,15 @@ stretches in which no record can be taken. Otherwise each one would cost a pass 
 
 Each run of records that others overtake needs room in the commit metadata. A busy key is overtaken only as far as that
 room lasts, so that a graceful rebalance redelivers nothing. A failing key may never finish, so it has no such limit.
+
+kiel buffers about 1,000 records (or twice as many as can run, and at least four batches), up to about
+``prefetch_bytes`` uncompressed. One partition gets at most half. Records that wait for their key or a retry have a
+second buffer of ``prefetch_bytes``, about 30,000 small records. For a longer backlog, kiel keeps only the offsets and
+fetches the records again later, a few times over if several keys have one. A backlog of which only the offsets are kept
+has no age in the metrics. Paused partitions keep their records outside the first buffer, up to the same size again.
+
+A key also counts as failing once its dead letter or retry-topic write has taken a second. During ``on_failure``, a key
+counts as busy unless its record was retried. A call that hangs can therefore hold the other keys, so give it a timeout.
 """
 
 import array

@@ -12,6 +12,13 @@ suspended records mean:
 
 - A new record: the others may be bad. Their failures count, and cannot open the breaker again.
 - A suspended record: it was an outage. If the others fail again, the outage is back and they reopen the breaker.
+
+``outage_errors`` open it too, to relieve the failing dependency.
+
+Before it opens, a record that has failed its last attempt waits if enough other records are running or ready to open
+the breaker. The record's retries are exhausted once a later call succeeds, or those others have finished. The breaker
+therefore works even with ``max_attempts=1``, except in a share group, which can dead-letter an outage's first records.
+A record does not wait for paused partitions, unless its own is paused too.
 """
 
 import collections

@@ -15,6 +15,9 @@ varints, deflated and base64-encoded:
 
 The prefix identifies the format version. Unknown metadata is ignored, so its records are redelivered. Bytes after the
 deflated data are ignored too; ``coordination/starts/group_start.py`` stores its tag there.
+
+The metadata carries attempts and retry delays across rebalances and restarts. Offsets in ZooKeeper (``offset_storage``)
+have no metadata, so a restart redelivers more.
 """
 
 import base64

@@ -1,6 +1,9 @@
 """Decides when the records of retry topics are due, and holds them until then.
 
 Times are seconds of kiel's monotonic clock, which callers pass.
+
+A wall clock that is set back, or differs between members, does not lengthen a delay or a backoff: at worst, the wait
+starts again with the partition's next owner.
 """
 
 import collections

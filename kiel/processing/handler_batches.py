@@ -1,6 +1,26 @@
 """Groups runnable records into batches for batch handlers.
 
 Like the RecordTracker, it has no clock: callers pass `now` in seconds.
+
+A batch that cannot grow starts without waiting for ``batch_wait_ms``. kiel logs each of these limits once: as a warning
+if ``batch_wait_ms`` is 1,000 or more, and otherwise at INFO.
+
+- A partition has used its part of the buffer's bytes. Raise ``prefetch_bytes`` to four times the size of the batches
+  that run at once, or more with ``ordering="partition"`` on many partitions.
+- A partition has used its part of the buffer's records, or incomplete batches keep other partitions from starting.
+  Raise ``concurrency``, or use an ordering that mixes partitions.
+- Another ``batch_size`` records, or more than the buffer holds, wait for the batch's keys. Use ``ordering="partition"``
+  or "unordered".
+- With a ``transactional_id``, the commit metadata could not list more finished records. Use ``ordering="partition"``.
+- In a share group, the worker's records span a partition's delivery window. Raise ``share.partition.max.record.locks``.
+- In a share group, a record on its last deliveries must run alone. This is temporary.
+
+Running calls keep their records in the buffer. When they fill most of it, further calls get small batches; lower
+``concurrency`` for fewer, larger ones. A single call that fills the buffer stops reading until it returns.
+
+The last records of a backlog wait for ``batch_wait_ms``; time spent waiting for a key counts. A share group worker
+cannot see that other workers hold the rest of a window, so keep ``batch_size`` times the number of workers below the
+window.
 """
 
 import collections

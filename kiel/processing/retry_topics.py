@@ -5,6 +5,14 @@ removed before a handler receives it. All failed records in a topic have the sam
 A record that only follows an older one of its key has no delay of its own.
 
 ``retry.GROUP.TOPIC.0s`` holds replayed records, such as those from ``kiel replay``.
+
+- A new owner scans a partition's retry topics for waiting keys before it starts that partition. It waits for a
+  transaction that is open there.
+- If you change to ``ordering="partition"``, a partition's new records also go through the retry topic until its waiting
+  retries are finished.
+- After an offset reset, kiel skips the retry copies of the records that it reads again, which keeps key order.
+- kiel warns about records that expired before their retry, and about a deleted retry topic. It also warns about records
+  left waiting when the group returns to ``consume()``, which does not read retry topics.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence

@@ -6,6 +6,20 @@ this member owns. Others take that over at once. So from then on nothing may be 
 But silence doesn't say that the session is over: a ZooKeeper that was started again, or has another leader, gives every
 session its whole time-out anew. So what the session holds is kept as it is until ZooKeeper speaks: either it says that
 the session is over, or it answers a request, and then the session goes on.
+
+Each member confirms its session with a small write, six times per timeout. It starts counting the timeout somewhat
+before its last confirmation, because ZooKeeper's leader learns of activity with a delay. By default, ZooKeeper clamps
+the timeout to between 2 and 20 ticks.
+
+When the timeout passes without a confirmation, the member stalls, and logs one warning after 5 s:
+
+- It keeps its partitions, positions and acknowledgements, but calls no callback and returns empty batches.
+- It commits nothing, because Kafka would let it overwrite a new owner's offsets. ``commit_offsets()`` waits up to
+  ``api_timeout_ms``. ``close()`` waits up to its ``timeout_ms``, then logs the uncommitted partitions.
+
+If the session survived, the member checks its znodes, drops any partition that another member owns, commits and
+resumes. If the session expired, it calls ``post_rebalance_callback`` with an empty assignment and rejoins under the
+same name. Uncommitted records are redelivered.
 """
 import collections
 

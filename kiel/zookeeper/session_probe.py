@@ -3,6 +3,9 @@
 A server closes the connection of a client that has seen a later transaction id (zxid) than its own. That protects the
 client from a lagging server, but locks it out of an ensemble that has lost its data. A server without a quorum closes
 connections in the same way, and its sessions survive. Only a new client can tell these cases apart.
+
+A disconnected member checks its znode with a temporary session, once per session timeout, and rejoins if the znode is
+gone. After a restore, members delete the owner znodes that they had released, and recreate missing ones.
 """
 
 import functools

@@ -1,4 +1,10 @@
-"""Drives a membership state machine: queues its events, runs its timer, and sends its requests to the coordinator."""
+"""Drives a membership state machine: queues its events, runs its timer, and sends its requests to the coordinator.
+
+A member notices a rebalance at its next heartbeat: within ``rebalance_check_ms`` (200) for a minute after the previous
+one, and otherwise within ``heartbeat_interval_ms`` (3,000). kiel looks up a moved or unreachable coordinator again, at
+most ten times a second. It retries indefinitely while the coordinator is loading or a rebalance is in progress, and
+with a warning after a failed rejoin.
+"""
 
 import collections
 import random

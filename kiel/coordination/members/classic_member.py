@@ -1,4 +1,29 @@
-"""A member of a consumer group that uses the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup."""
+"""A member of a consumer group that uses the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
+
+With the classic protocol, the coordinator gives a restarted static member its predecessor's assignment, even if that
+was made for other topics. kiel therefore describes the group before it joins. If the member's topics, its pattern's
+matches or their partitions have changed, it fences its predecessor and then causes one rebalance. An unchanged restart
+causes none.
+
+A static member that exceeds ``max_poll_interval_ms`` may cause a rebalance when it returns. If it was replaced
+meanwhile, it is fenced.
+
+To leave, a classic member needs its first JoinGroup response, which normally takes one round trip. ``close()`` and
+``unsubscribe()`` wait for it for about five seconds at most. Before Kafka 2.2, and for a static member that
+unsubscribes, it arrives only when the other members have rejoined. If it comes too late, or ``close()`` times out
+first, the group waits up to ``session_timeout_ms`` for the member, as after a crash.
+
+If a classic leader's SyncGroup request is lost while its connection stays open and its other connections work, the
+group waits for the rebalance timeout, which is ``max_poll_interval_ms`` plus ``session_timeout_ms``. Cooperative
+members keep consuming but cannot commit, so those records can be redelivered.
+
+If the connection fails instead, the leader rejoins. The coordinator may still apply the first request, so the leader
+then verifies the assignment with DescribeGroups. Its commits wait until that request succeeds or times out.
+
+With the classic protocol, a static member or its predecessor may abandon a JoinGroup request that has no member id. If
+that request reaches the coordinator after a later one, it fences the member as a duplicate would. Close the consumer
+and create a new one.
+"""
 import collections
 import functools
 

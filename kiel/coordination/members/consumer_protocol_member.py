@@ -1,4 +1,16 @@
-"""A member of a consumer group that uses the consumer protocol (KIP-848)."""
+"""A member of a consumer group that uses the consumer protocol (KIP-848).
+
+Partitions that do not move are delivered while kiel commits, revokes, looks up committed offsets and awaits your
+callbacks. A newly assigned partition can delay other partitions on the same broker by one round trip, while kiel looks
+up its position.
+
+For heartbeats, kiel uses the shortest of the broker's interval, ``heartbeat_interval_ms`` and, for a minute after a
+change, ``rebalance_check_ms``. kiel retries commits, including transactional ones, that cross a change of the member
+epoch. A member that the broker has fenced or removed loses its partitions, logs a warning and rejoins.
+
+If a join request reaches the coordinator after its retry, the coordinator may reassign the member's partitions without
+waiting for their revocation. Until the next heartbeat fences the member, both owners may deliver the same records.
+"""
 
 from collections.abc import Callable
 

@@ -1,4 +1,20 @@
-"""The member of a ManagedConsumer with `partitions`, which commits to its group without joining it."""
+"""The member of a ManagedConsumer with `partitions`, which commits to its group without joining it.
+
+Workers add the tag ``kiel-assignment=manual`` to kiel's default commit metadata, if it fits. A reset offset, or one
+with your own metadata, has no tag. From Kafka 0.10.2, a reset or deletion without ``--workers-stopped``:
+
+- fails if the group has kiel's commit metadata, tagged or not;
+- proceeds instead if a member ever joined, or with ``--zookeeper`` (``zk_hosts``). It then warns if it finds a tag.
+
+A partition keeps its tag until a member commits a new offset. ``kiel consume --group`` only warns that it makes their
+commits fail (before Kafka 0.10.2, only for its own topic).
+
+A worker detects a missing offset within ``offset_refresh_ms``, even one that you deleted. It then commits its last
+offset and metadata again, and logs a warning. A worker that stops before that check restarts according to
+``auto_offset_reset``. ``close()`` does not restore a missing offset, but logs a warning with the command that does.
+Without topic ids (before Kafka 2.8), a running worker also only logs that warning, because the topic may have been
+recreated.
+"""
 
 from typing import Any
 

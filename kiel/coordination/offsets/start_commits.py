@@ -1,4 +1,8 @@
-"""Commits the start positions that ``starts/`` has chosen. Until that succeeds, a partition is urgent in Commits."""
+"""Commits the start positions that ``starts/`` has chosen. Until that succeeds, a partition is urgent in Commits.
+
+If the broker denies such a commit, ``wait_until_ready()`` raises the error, except for a pattern's topic. Under
+``"earliest"``, a topic that is not in use gets no offsets.
+"""
 
 import logging
 from collections.abc import Collection, Iterator

@@ -10,6 +10,10 @@ has neither                                                  the beginning
 
 With manual commits, a quiet partition may never have had an offset. The first row keeps a change from "latest", such
 as the upgrade from kiel 0.19, from delivering the history that the group has deliberately skipped.
+
+kiel logs a warning when a partition resumes at an offset in ZooKeeper. After five failed lookups, it starts at the
+beginning. So does a topic with an offset beyond its end, because it was recreated. Without timestamp lookup, the first
+row starts at the beginning too.
 """
 
 from collections.abc import Collection, Iterator

@@ -3,6 +3,10 @@
 The tag is `` kiel-start=TIME,PARTITIONS,TAKEOVER``, with the fields of GroupStart as decimal integers. It ends kiel's
 default metadata. In the metadata of ``process()``, it follows the deflated data inside the base64 encoding. Early
 builds of kiel 0.10 ignore it in both places.
+
+For example, ``kiel-start=1767225600000,12,0`` has the time and the partition count when the group began to read the
+topic. The last field is 1 if the group already had commits without this tag. A group that began under ``"earliest"``
+has ``0,0,0``, so all its partitions count as added. kiel omits the tag if it does not fit.
 """
 
 import collections

@@ -10,6 +10,28 @@ is an original one, and members commit their starts       the end
 has manual commits in the topic's other partitions        its first record since the GroupStart
 belongs to a topic without any commit                     the end
 ========================================================= ===========================================
+
+An added partition starts at the beginning even if it once had an offset. Without timestamp lookup, the second row
+starts at the beginning, and the fifth at the end. The last row warns, and counts all retained records. Before the first
+manual commit, a member that keeps a partition through a rebalance resumes after its last acknowledged record. The first
+two rows then apply only for ``metadata_max_age_ms`` plus a minute after the member first sees the partition.
+
+If an old record has a future timestamp, a lookup by time starts at that record.
+
+A starting broker lists no topics yet, so a member that first connects to one applies the second row to every topic.
+Without timestamp lookup, kiel checks the log segments instead. If one was last written before the subscription, the
+partition starts at its end.
+
+In a GroupedConsumer without `topics`, auto commit waits until the topic is in use. Each member remembers where its
+partitions ended when it became ready, and the topic's first call starts there. A partition that moves before its first
+commit starts as follows:
+
+- If the group is under an hour old and has committed another topic, at the group's start, so that an early restart
+  loses nothing. Deleting the offsets therefore replays the topic; use ``kiel groups reset`` instead.
+- If it moved before any member used its topic, at the end, so that a deploy that adds a topic does not replay the
+  group's history.
+- If it moved after another member began to use its topic, as in a rolling deploy, where its previous owner became
+  ready. That can be long ago. It is unread until it moves.
 """
 
 import collections

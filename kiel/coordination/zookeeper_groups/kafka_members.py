@@ -1,4 +1,10 @@
-"""Waits until a ZooKeeper group's id has no members in Kafka, which rejects everyone else's commits while it has."""
+"""Waits until a ZooKeeper group's id has no members in Kafka, which rejects everyone else's commits while it has.
+
+While Kafka has members, this one loses its partitions, but keeps its znodes. ``consume()`` returns empty lists, and a
+pending ``commit_offsets()`` raises ``CommitFailedError``. ``health()["state"]`` is ``"superseded"`` and the
+``kiel.consumer.member`` metric is 0, but both probes pass. The member describes the group every second, and resumes at
+the application's last commits once the others have left.
+"""
 
 from typing import Any
 

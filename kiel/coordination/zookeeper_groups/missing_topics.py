@@ -1,4 +1,7 @@
-"""Looks for the topics that a GroupedConsumer without `topics` requests by name, and that the cluster does not list."""
+"""Looks for the topics that a GroupedConsumer without `topics` requests by name, and that the cluster does not list.
+
+kiel looks for a missing topic that you name every second, or every 5 s before Kafka 0.11.
+"""
 
 from typing import Any
 

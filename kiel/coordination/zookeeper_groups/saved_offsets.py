@@ -9,6 +9,15 @@ accepts its commits, and rejects those of the GroupedConsumers.
 4. The partition's next successful commit deletes it.
 
 Nothing is saved without a rejection. Other tools reset a stopped group with commits that look like a visitor's.
+
+The committed offset stands if it has the metadata of the application's kiel consumer, ``kiel groups reset``, ``kiel
+groups skip`` or Admin. It also stands with other non-empty metadata, if the GroupedConsumer passed its own too. After
+any other commit, including those of ``kiel consume`` and ``kafka-consumer-groups.sh``, the partition resumes at the
+lower of the two offsets, with a warning if that is the saved one.
+
+Until the saved commit is deleted, also by a recommit, ``kiel groups lag`` and ``reset --by`` use the other client's
+offset. A visitor can still take records from a stopped group, or from a member that stops without having tried to
+commit since that client joined. kiel 0.20 ignores the saved commits.
 """
 
 import json
