@@ -5,9 +5,7 @@ import inspect
 from collections.abc import Iterator
 from typing import Any
 
-from docutils import nodes
-from docutils.parsers.rst import Directive
-from docutils.statemachine import StringList
+from generated_text import GeneratedText, list_table
 
 import kiel
 
@@ -56,16 +54,11 @@ def rows(module_name: str, class_name: str) -> Iterator[list[str]]:
         yield ["``%s``" % setting.name, default, meaning]
 
 
-class SettingsTable(Directive):
+class SettingsTable(GeneratedText):
     required_arguments = 2
 
-    def run(self) -> list[nodes.Node]:
-        lines = [".. list-table::", "   :header-rows: 1", ""]
-        for row in [list(HEADER), *rows(*self.arguments)]:
-            lines += ["   %s - %s" % (" " if index else "*", cell) for index, cell in enumerate(row)]
-        parent = nodes.container()
-        self.state.nested_parse(StringList(lines), self.content_offset, parent)
-        return list(parent.children)
+    def lines(self) -> Iterator[str]:
+        return list_table(HEADER, rows(*self.arguments))
 
 
 def setup(app: Any) -> dict[str, bool]:

@@ -3,7 +3,7 @@ import os
 import sys
 
 from kiel import __version__, escaping
-from kiel.cli import doctor, error_rewriting, help_examples, options
+from kiel.cli import doctor, error_rewriting, help_examples, help_notes, options
 from kiel.cli.command_parser import CommandParser
 from kiel.cli.commands import COMMANDS
 from kiel.exc import AuthenticationError, KielError, NoBrokersError
@@ -18,6 +18,7 @@ def parser():
     for command in (doctor,) + COMMANDS:
         command.add_to(commands)
     help_examples.add_to(root)
+    help_notes.add_to(root)
     return root
 
 

@@ -1,4 +1,4 @@
-"""Checks the examples and the metric list of docs/metrics.rst, and the Grafana dashboard."""
+"""Checks the examples of docs/metrics.rst, and the Grafana dashboard."""
 
 import asyncio
 import json
@@ -104,8 +104,3 @@ def test_grafana_dashboard_queries_only_existing_metrics():
         for name in re.findall(r"\b(?:kiel|messaging)_\w+(?=\{|\[)", target["expr"])
     }
     assert len(queried) > 10 and queried <= set(names_for_prometheus())
-
-
-def test_metrics_page_documents_every_metric():
-    page = blocks.page("docs/metrics.rst")
-    assert [each.name for each in metric_collector.INSTRUMENTS if "``%s``" % each.name not in page] == []

@@ -14,12 +14,13 @@ from tests.support import commands
 from tests.support.old_kafka import OldKafka
 from tests.support.waiting import block_until
 
-CONFIG, START_SHOP = (text for _, text in blocks.with_languages("docs/old_brokers.rst"))
-DELETE_RECORDS, RESET = (text for _, text in blocks.with_languages("docs/deleted_topics.rst"))
+CONFIG, START_SHOP = (text for _, text in blocks.with_languages("docs/compatibility.rst"))
+DELETE_RECORDS = blocks.shell("docs/offsets.rst", "delete-records")
+RESET = blocks.shell("docs/offsets.rst", "--to beginning")
 CREATE_TOPICS = START_SHOP.partition("python ")[0]
 SKIP_RECORD = """
 kiel groups reset billing --offsets orders:2=1200 --zookeeper localhost:2181
-kiel groups skip billing orders:2=1200 --zookeeper localhost:2181 --yes > bad.jsonl
+kiel groups skip billing orders:2=1200 --zookeeper localhost:2181 --yes >> bad.jsonl
 kiel produce orders bad.jsonl --restore
 """
 

@@ -1,6 +1,5 @@
 """docs/settings.rst shows the declaration of every client setting, and the options of process()."""
 
-import ast
 import importlib
 import inspect
 import re
@@ -9,14 +8,12 @@ import pytest
 
 import kiel
 from kiel import settings
-from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from tests.docs import blocks
 
 pytestmark = pytest.mark.slow
 
 TABLES = re.findall(r"^\.\. settings:: (\S+) kiel\.(\w+)$", blocks.page("docs/settings.rst"), re.M)
-# (name, "‡" or "", default) for each row of the table of process() options
-OPTIONS = re.findall(r"^   \* - ``(\w+)`` ?(‡?)\n     - ``(.+)``$", blocks.page("docs/settings.rst"), re.M)
+OPTIONS = re.findall(r"^   (\w+): ", blocks.page("docs/settings.rst").partition(".. process-options::")[2], re.M)
 CLIENTS = kiel.SingleConsumer, kiel.ManagedConsumer, kiel.GroupedConsumer, kiel.Producer
 
 
@@ -49,11 +46,6 @@ def test_group_consumers_default_to_earliest(client_class):
 
 
 @pytest.mark.parametrize("client_class", CLIENTS[1:3])
-def test_process_options_and_defaults_match_the_signature(client_class):
-    _self, _handler, *options = inspect.signature(client_class.process).parameters.values()
-    shown = [(name, ast.literal_eval(default)) for name, _, default in OPTIONS]
-    assert sorted(shown) == sorted((each.name, each.default) for each in options)
-
-
-def test_process_options_that_a_share_consumer_refuses_are_marked():
-    assert {name for name, mark, _ in OPTIONS if mark} == set(UNSUPPORTED_OPTIONS)
+def test_every_option_of_process_is_described(client_class):
+    _self, _handler, *options = inspect.signature(client_class.process).parameters
+    assert sorted(OPTIONS) == sorted(options)

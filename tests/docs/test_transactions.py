@@ -1,4 +1,4 @@
-"""Runs the examples of docs/transactions.rst and docs/transaction_reference.rst against real Kafka."""
+"""Runs the examples of docs/transactions.rst against real Kafka."""
 
 import asyncio
 import collections
@@ -21,7 +21,7 @@ class StoppableApplication(Application):
 
 
 def code(text):
-    examples = blocks.python("docs/transactions.rst") + blocks.python("docs/transaction_reference.rst")
+    examples = blocks.python("docs/transactions.rst")
     (found,) = [block for block in examples if text in block]
     return found
 
