@@ -1,5 +1,7 @@
 """``.. commands::`` shows the help of every ``kiel`` command, with the connection options only once."""
 
+# ruff: noqa: SLF001 (argparse has no public way to list a parser's arguments)
+
 import argparse
 import re
 from collections.abc import Iterable, Iterator

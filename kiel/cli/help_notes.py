@@ -82,8 +82,8 @@ member's host and id; a GroupedConsumer's requires --zookeeper. JSON output has 
 --topic selects the groups that commit or own that topic; a GroupedConsumer without topics owns all."""
 
 DESCRIBE = """\
-For a GroupedConsumer group, subscribed partitions that no member owns are in a (no owner) row, or under unowned with
---json. A moving partition appears there briefly; if one stays, check the members' logs. While a member has no
+For a GroupedConsumer group, subscribed partitions that no member owns are in a (no owner) row, or under unowned in
+JSON output. A moving partition appears there briefly; if one stays, check the members' logs. While a member has no
 subscription, as after max_poll_interval_ms, the row covers all topics in the group's partition list."""
 
 COPY_OFFSETS = """\
