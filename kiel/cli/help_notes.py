@@ -94,12 +94,24 @@ malformed, or if an offset would move backwards without --allow-rewind. After an
 In the list of groups, COPIED means that Kafka has ZooKeeper's offsets or later ones. It cannot confirm a copy with
 --to-zookeeper."""
 
+SKIP = """\
+The request is stored under the group id GROUP.kiel-skip, which needs the Read ACL. Members read it every 2 s, only
+while a record is failing. A member that is denied says so in the record's next log line. kiel omits that id from its
+lists. Other tools show it until it expires, unless the command can delete it (Kafka 1.1)."""
+
+REPLAY = """\
+The command uses --schema-registry only to search, and sends the original bytes. It warns if its range is empty.
+--dry-run prints a row per error type, with the count, the first and last time, and the PARTITION=OFFSET of the first
+dead letter."""
+
 NOTES = {
     "doctor": DOCTOR,
     "produce": PRODUCE,
     "consume": CONSUME,
     "copy": COPY,
+    "replay": REPLAY,
     "groups lag": LAG,
+    "groups skip": SKIP,
     "groups describe": DESCRIBE,
     "groups copy-offsets": COPY_OFFSETS,
 }
