@@ -10,7 +10,6 @@ project = "kiel"
 copyright = "kiel's authors"
 version = release = kiel.__version__
 extensions = ["myst_parser", "sphinx.ext.autodoc", "code_tables", "command_reference", "settings_table", "signatures"]
-extensions += ["transitions"]
 html_theme = "furo"
 html_static_path = ["_static"]
 html_css_files = ["manual.css"]

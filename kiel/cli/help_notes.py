@@ -22,8 +22,9 @@ skipped. `--encoding binary` splits only at \n and keeps all other bytes, includ
 error. Archives and spreadsheets are rejected, with conversion instructions.
 
 Lines end in \n, \r\n or \r, which is optional on the last line. Plain lines that end in \n may contain \r. The command
-stops at a line or CSV row over 32 MiB. JSON is one document per line, sent unchanged; split an array with
-`jq -c '.[]'`. Ctrl-C waits for records in flight.
+stops at a line or CSV row over 32 MiB. JSON is one document per line, sent unchanged; split an array with `jq -c
+'.[]'`. Ctrl-C waits for records in flight. A line of JSON or CSV above the record size limit of 8 MiB is rejected
+without being parsed; with --schema-registry, the limit applies to the encoded record instead.
 
 CSV: a comma, semicolon, pipe or tab is detected as the delimiter; set --delimiter if that is ambiguous. Quoted cells
 may contain delimiters and line breaks (sent as \n). A row with a quoting error or a cell over 1,048,576 characters is
@@ -77,7 +78,8 @@ If the target's section of kiel.ini has no password, KIEL_PASSWORD applies to bo
 LAG = """\
 AGE is the age of the record at the committed offset, by its timestamp. It is - without lag, before Kafka 0.10, and
 without Read permission on the topic. Its lookups stop after 5 s or about 32 MiB per group, with a warning. OWNER is the
-member's host and id; a GroupedConsumer's requires --zookeeper. JSON output has them as age_ms, host and owner.
+member's host and id; a GroupedConsumer's requires --zookeeper. In a paused group, OWNER is (paused), or (pausing)
+and the member that still owns the partition. JSON output has age_ms, host, owner and is_paused.
 
 --topic selects the groups that commit or own that topic; a GroupedConsumer without topics owns all."""
 
@@ -87,9 +89,10 @@ JSON output. A moving partition appears there briefly; if one stays, check the m
 subscription, as after max_poll_interval_ms, the row covers all topics in the group's partition list."""
 
 COPY_OFFSETS = """\
-The command commits the offsets under /consumers to Kafka, and skips deleted topics. It copies nothing if a znode is
-malformed, or if an offset would move backwards without --allow-rewind. After an interruption, run it again. With
---to-zookeeper, the brokers write the znodes; denied access causes UNKNOWN_SERVER_ERROR.
+The command commits the offsets under /consumers to Kafka, and skips deleted topics. It refuses a paused group, and
+copies nothing if a znode is malformed, or if an offset would move backwards without --allow-rewind. After an
+interruption, run it again. With --to-zookeeper, the brokers write the znodes; denied access causes
+UNKNOWN_SERVER_ERROR.
 
 In the list of groups, COPIED means that Kafka has ZooKeeper's offsets or later ones. It cannot confirm a copy with
 --to-zookeeper."""
