@@ -6,6 +6,12 @@ and its logs end early. Only another broker, the witness, can expose it. A check
 - It only moves partitions to their successors. A partition without one stays with the broker that still serves it.
 - It abandons no request, and closes only connections that are idle.
 - If a stale witness names a former leader, that broker's error or the next check corrects it.
+
+A client asks a witness after a produce error, and every 15 s while a broker's fetches are empty. It connects to one if
+necessary. A member that looks its coordinator up does not trust a broker that names itself: it asks another one, for up
+to 3 s.
+
+A client also replaces a connection after 5 s of routing errors, in case DNS led it to another broker.
 """
 
 import random

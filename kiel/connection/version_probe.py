@@ -4,6 +4,9 @@ Kafka 0.9 throws on a request that it does not know, and then drops the requests
 from other connections. The requests here are valid for every release, name no topic and need no ACL. Old brokers ignore
 the version of a Metadata request, and Kafka 0.8.2 also that of a Fetch request, so the response's layout shows the
 release. A disconnect or a timeout shows nothing.
+
+Without SASL, ruling out Kafka 0.9 costs a round trip per client, or per broker before Kafka 2.7. Each new connection to
+Kafka 0.8.2 or 0.9 receives the list of all topics. Other brokers then get ApiVersions, starting at version 3.
 """
 
 from collections.abc import Iterator

@@ -6,6 +6,12 @@ their age has closed therefore merge when they are sent.
 
 A merged batch expires with its newest record, which postpones the deadlines of the others. That must not prolong the
 wait for a broker that has failed, so a batch is absorbed only if the broker has acknowledged records since it opened.
+
+Merged batches stay within ``batch_size`` and ``batch_bytes``, and nothing is merged with ``required_acks=0``. When a
+broker becomes slow, records can still expire until it has answered the requests that were already in flight.
+
+A batch that has headers does not merge with one that has none, until the partition has accepted headers. Before Kafka
+2.4, such flushes also get separate batches. That limits the failures in a topic with an old message format.
 """
 
 import itertools

@@ -6,6 +6,8 @@ open, so deadlines are no more precise anyway. The sender runs at least that oft
 A record that was accepted during the block starts its timeout when the block ends. For an older record, whose
 acknowledgement may be waiting in the socket, the block counts as that tenth. If it counted as nothing, an application
 that blocks in every iteration would never see a record fail during an outage.
+
+An overloaded loop's long iterations count as blocks too.
 """
 
 from collections.abc import Callable

@@ -3,6 +3,12 @@
 Pipelining relies on the leader to reject a batch whose predecessor is missing. Since Kafka 2.5, a leader that has no
 state for the producer accepts any sequence number instead. A partition therefore sends one batch at a time until its
 leader has acknowledged one under the current producer id and epoch, and again after a failure or an idle period.
+
+An idempotent producer pipelines a partition's full batches on any link. It pipelines partial ones only if the network
+round trip is at least 4 ms and exceeds the broker's processing time, and spreads them over that round trip. A partition
+sends one batch alone at first, and again after an error, a new leader, a new producer epoch or 10 idle seconds. While a
+broker takes over a second per request, all its partial batches wait for its response, and share the next request.
+Behind such a slow broker, ``max_in_flight_requests=1`` shortens the longest wait to about that of aiokafka.
 """
 
 from kiel.producing.batch_merging import MAX_OPEN_FRACTION

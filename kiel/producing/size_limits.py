@@ -6,6 +6,13 @@ MaxMessageBytesEstimator estimates both a compressed size and the compression ra
 A broker disconnects without an error on a request above ``socket.request.max.bytes``. An unreliable network looks the
 same, so the functions here change only what is sent and for how long. The batch stays in doubt. A record above
 ``batch_bytes`` is *oversized*: it has its own batch, and smaller records do not depend on it.
+
+kiel splits a batch that exceeds ``max.message.bytes``, keeps that topic's batches smaller, and tries larger ones after
+a minute.
+
+An oversized record that smaller ones wait behind, in its partition or for buffer space, fails after five disconnects if
+the brokers have never acknowledged a batch that large. Otherwise it fails after a disconnect in the second half of its
+delivery timeout.
 """
 
 from kiel.exc import BrokerConnectionError, RecordTooLargeError, RequestTimeoutError

@@ -40,6 +40,20 @@ _encode_any = json.JSONEncoder(separators=(",", ":"), allow_nan=False, default=m
 class Json[T](Format[T]):
     """Plain JSON, without a registry or a prefix.
 
+    The following rules for models apply to :class:`Avro` and :class:`JsonSchema` too.
+
+    A model is serialized by its own library, so pydantic's excluded, masked and computed fields apply in every format.
+    A computed field is omitted if the schema does not allow it. Avro writes what ``model_dump(by_alias=True)`` returns.
+    A pydantic serializer with ``when_used="json"`` therefore applies only to the JSON formats, and a field that holds
+    several models must be a list, not a set.
+
+    kiel reads annotations through ``type`` aliases, type arguments, ``NewType``, ``Annotated`` and ``TypedDict``. A
+    ``Decimal`` behind any of them keeps all digits of a JSON number, and an Avro record's name still selects its class.
+    A TypedDict is delivered as a dict, which has no such name. pydantic ignores the type arguments in the base class of
+    a dataclass or TypedDict, as in ``class Price(Entry[Decimal])``, and treats that field as ``Any``.
+
+    Wherever a format takes a dict, as a schema or as a value, it takes any Mapping.
+
     :param model: a pydantic 2 model, a msgspec Struct, a dataclass or a TypedDict. It validates values in both
         directions
     """
@@ -79,6 +93,19 @@ class JsonSchema[T](RegistryFormat[T]):
     """JSON that is validated in both directions, by draft 7 unless ``$schema`` names another.
 
     The arguments are those of :class:`Avro`. A reference's name is its ``$ref``, and the record name is the ``title``.
+
+    kiel does not check ``format``. A ``$ref`` resolves only to registered references; kiel never downloads it.
+
+    By default, Kafka Connect's ``JsonSchemaConverter`` registers a decimal as a number, but writes it as a Base64
+    string. With ``validate=False``, kiel delivers that string unchanged.
+
+    A model field that is None and defaults to None is omitted where the schema forbids null. kiel's validator may
+    reject a schema that the registry accepted, for example for a Java regular expression. A consumer without a reader
+    schema then logs a warning, and delivers those records without validation.
+
+    A record that the reader schema rejects :ref:`holds its partition <reader-behind>` only if it has the reader's type.
+    A type's name is its ``title``, and a schema without one matches any type. Each branch of a top-level ``oneOf`` or
+    ``anyOf`` is a type.
 
     :param validate: False reads and writes values that do not match the schema, as Java's clients do by default.
         A `model` still validates them

@@ -2,6 +2,8 @@
 
 Every fetch counts as a delivery attempt, so nothing is prefetched: the fetches in flight never request more records
 than the receiver could take when they were sent.
+
+A worker has one request in flight per leader, and the broker stores each request's acknowledgements before it responds.
 """
 
 import asyncio

@@ -1,4 +1,12 @@
-"""Reads a share group's configs, and replaces the two broker defaults that skip records or deliver aborted ones."""
+"""Reads a share group's configs, and replaces the two broker defaults that skip records or deliver aborted ones.
+
+The consumer waits until the reachable brokers have the new values. Without the ACLs it does not join, and
+``consume()``, ``process()`` and ``wait_until_ready()`` raise ConfigurationError. The next call checks again.
+
+A broker whose defaults are already those values needs no change. If a broker rejects DescribeConfigs for groups with
+``INVALID_REQUEST``, the consumer logs a warning and joins. If it accepts the change but has not applied it after
+``api_timeout_ms``, the consumer logs a warning and retries.
+"""
 
 import shlex
 from collections.abc import Generator, Iterable, Mapping

@@ -149,6 +149,57 @@ class EmbeddedCluster(ClusterHelpers):
     :raises KielError: a port is in use
     :raises ConfigurationError: an argument is invalid, such as an unknown broker or partition
     :raises UsageError: a method is called after ``close()`` or in a forked child
+
+    The cluster applies the :ref:`configs of a share group <share-group-configs>`, and ``caught_up()`` covers share
+    groups. Unlike Kafka, it assigns every partition to every member of one, allows any lock duration, does not shrink
+    fetches near the delivery limit, and writes no dead letters of its own.
+
+    It also serves confluent-kafka, aiokafka and kafka-python.
+
+    .. rubric:: Supported broker configs
+
+    Defaults are Kafka 4.4's unless the table gives another.
+
+    .. list-table::
+       :header-rows: 1
+       :widths: 20 80
+
+       * - Subject
+         - Configs
+       * - Topics
+         - ``num.partitions`` (4; at most 10,000), ``default.replication.factor`` (the number of brokers, up to 3),
+           ``auto.create.topics.enable``, ``delete.topic.enable``
+       * - Topic defaults (dynamic)
+         - ``message.max.bytes``, ``min.insync.replicas``, ``log.cleanup.policy``, ``log.cleaner.delete.retention.ms``,
+           ``log.cleaner.min.compaction.lag.ms``, ``log.message.timestamp.type``,
+           ``log.message.timestamp.before.max.ms``, ``log.message.timestamp.after.max.ms``
+       * - Classic groups
+         - ``group.initial.rebalance.delay.ms`` (0), ``group.min.session.timeout.ms`` (1),
+           ``group.max.session.timeout.ms``, ``group.max.size``
+       * - KIP-848 groups
+         - ``group.consumer.heartbeat.interval.ms`` (200), ``group.consumer.session.timeout.ms``,
+           ``group.consumer.max.size``
+       * - Share groups
+         - ``group.share.heartbeat.interval.ms``, ``group.share.session.timeout.ms``,
+           ``group.share.record.lock.duration.ms``, ``group.share.delivery.count.limit``,
+           ``group.share.partition.max.record.locks``
+       * - Limits of group configs
+         - ``group.consumer.min.NAME`` and ``group.consumer.max.NAME`` for ``heartbeat.interval.ms`` and
+           ``session.timeout.ms``, and likewise ``group.share.min.NAME`` and ``group.share.max.NAME`` for each share
+           group config. By default they impose no limit.
+       * - Requests
+         - ``socket.request.max.bytes``, ``fetch.max.bytes``, ``offset.metadata.max.bytes``,
+           ``transaction.max.timeout.ms``, ``max.request.partition.size.limit``,
+           ``transaction.partition.verification.enable``
+
+    An admin client can change the dynamic configs while the cluster runs, for one broker or as the cluster-wide default
+    (broker name ``""``). As on Kafka, a topic's own config takes precedence, then the dynamic config of the partition's
+    leader, the cluster-wide default and ``configs``. An attempt to set any other broker config fails with
+    INVALID_REQUEST. That includes ``transaction.partition.verification.enable``, which is dynamic on Kafka.
+
+    ``auto.create.topics.enable``, ``delete.topic.enable`` and ``min.insync.replicas`` restrict clients only, not the
+    helpers. ``num.partitions`` and ``default.replication.factor`` apply to auto-created topics; ``create_topic()``
+    defaults to one partition with one replica.
     """
 
     DISCONNECT = names.DISCONNECT  # type: Any
@@ -195,6 +246,18 @@ class EmbeddedCluster(ClusterHelpers):
         """Run one pass of Kafka's log cleaner over a topic, so that only the latest record of each key remains.
 
         Records keep their offsets. A tombstone survives this call, and a call after ``delete.retention.ms`` removes it.
+
+        It acts as if the active segment had just been rolled. The brokers serve no requests meanwhile.
+
+        - Records without a key are removed. The start and end offsets do not change, and consumers and share groups
+          skip the gaps.
+        - Aborted records are removed. A transaction marker expires after ``delete.retention.ms`` like a tombstone,
+          starting with the pass after the one that removed its transaction's last record.
+        - The pass stops at the first open transaction, and at the first batch younger than ``min.compaction.lag.ms``.
+          Records from there on neither change nor supersede earlier ones.
+        - Batches keep their compression, and a producer's retries are still recognized as duplicates.
+        - As on Kafka, the newest cleaned batch and each producer's last batch remain even if they are empty. aiokafka
+          0.15 and kafka-python 3.0 fail on an empty transaction marker with ``read_committed``.
 
         :raises ConfigurationError: the topic does not exist, or its ``cleanup.policy`` does not include "compact"
         """

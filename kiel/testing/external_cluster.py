@@ -1,4 +1,8 @@
-"""The ``kiel_cluster`` fixture on a real cluster (``pytest --kiel-brokers``)."""
+"""The ``kiel_cluster`` fixture on a real cluster (``pytest --kiel-brokers``).
+
+No request starts Kafka's log cleaner, and the fixture never changes the brokers' configs. Kafka makes a transaction's
+records visible shortly after it confirms the commit. On Kafka 3.0 and later, the helpers wait for that.
+"""
 
 import contextlib
 import itertools

@@ -16,6 +16,17 @@ class EmbeddedZooKeeper:
     ``hosts`` is a list with its "host:port" address. Pass it as ``zk_hosts``, in this process or in another.
 
     Use it as a context manager or call ``close()``. Otherwise it runs until the interpreter exits.
+
+    It is a single server with the operations that kiel uses: ``create``, ``delete``, ``exists``, ``get``, ``set``,
+    ``get_children``, ``get_acls``, transactions, watches and ephemeral znodes. It differs from ZooKeeper in these ways:
+
+    - Any other request logs a warning and fails with kazoo's ``UnimplementedError``. That includes sequential znodes,
+      which kazoo's locks need.
+    - It accepts ``auth_data`` and ``default_acl``, but enforces no ACL. There is no TLS or SASL support.
+    - It grants any session timeout. Use a short ``zk_session_timeout_ms`` in a test that kills a member.
+    - ``expire_session()`` does not wait for the session timeout. Until the member has reconnected and learned of the
+      expiry, it can deliver and commit records of partitions that have a new owner.
+    - The ``ctime`` and ``mtime`` of a znode are 0.
     """
 
     def __init__(self) -> None:
