@@ -5,7 +5,7 @@ version in SCHEMA.
 """
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from kiel import __version__, escaping, libraries
@@ -40,6 +40,8 @@ _log_once = LogOnce(log)
 # The API module, once it is known to be fully imported
 _api: Any = None
 _package: Any = None
+# opentelemetry.context.get_current, once api() has returned the module
+get_context: Callable[[], Any] | None = None
 
 
 def extract(record: Any) -> Any:
@@ -55,12 +57,14 @@ def extract(record: Any) -> Any:
 
 def api() -> Any:
     """The module opentelemetry.trace if the application has imported it, else None."""
-    global _api
+    global _api, get_context
     module = sys.modules.get(API)
     if module is not None and module is not _api:
         # The import statement waits if another thread is still importing the module.
+        import opentelemetry.context
         import opentelemetry.trace
 
+        get_context = opentelemetry.context.get_current
         module = opentelemetry.trace
         _api = module
     return module

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import os
 import subprocess
 import sys
@@ -18,6 +19,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 import kiel
 from kiel import tracing
+from kiel.processing.deferred_context import DeferredContext
 from tests.support.processing_helpers import member
 from tests.support.waiting import until
 
@@ -314,3 +316,96 @@ def test_unknown_propagator_is_logged_and_records_are_sent(brokers):
     environment = dict(os.environ, OTEL_PROPAGATORS="misspelled")
     result = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60)
     assert result.stdout == "0\n" and "Propagator misspelled not found" in result.stderr
+
+
+@pytest.mark.parametrize("has_private_name", [True, False])
+def test_context_is_extracted_only_for_handlers_that_read_it(brokers, telemetry, monkeypatch, has_private_name):
+    """Without the API's private name for its provider, kiel extracts every context."""
+    seen = {}
+
+    def handle(record):
+        record.headers.clear()
+        seen[record.value] = current() if record.value == 2 else None
+
+    async def scenario():
+        await send(brokers, 1, 2, 3)
+        async with member(brokers) as consumer:
+            processing = consumer.process(handle, on_failure="raise")
+            await until(lambda: len(seen) == 3)
+        await processing
+
+    if not has_private_name:
+        monkeypatch.setattr(trace, "get_tracer_provider", functools.cache(trace.NoOpTracerProvider))
+        monkeypatch.delattr(trace, "_TRACER_PROVIDER")
+    propagator = CountingPropagator()
+    propagate.set_global_textmap(propagator)
+    asyncio.run(scenario())
+    assert seen == {1: None, 2: (2, {}), 3: None}
+    assert propagator.extractions == (1 if has_private_name else 3)
+
+
+def test_provider_set_by_a_handler_records_the_next_handler(brokers, telemetry):
+    handled = []
+
+    def handle(record):
+        if not handled:
+            telemetry.set_sampler(None)
+        handled.append(record)
+
+    async def scenario():
+        await send(brokers, 1, 2, 3, is_sampled=True)
+        async with member(brokers) as consumer:
+            processing = consumer.process(handle, on_failure="raise")
+            await until(lambda: len(handled) == 3)
+        await processing
+
+    asyncio.run(scenario())
+    assert telemetry.recorded == ["process orders"] * 2
+
+
+def deferred(headers):
+    result = DeferredContext()
+    result.headers = headers
+    return result
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        dict,
+        list,
+        len,
+        repr,
+        context.Context,
+        lambda each: {**each},
+        lambda each: {} | each,
+        lambda each: each | deferred([]),
+        lambda each: deferred([]) | each,
+        lambda each: each.copy(),
+        lambda each: list(reversed(each)),
+        lambda each: list(each.items()),
+        lambda each: list(each.values()),
+        lambda each: context.Context() == each,
+        lambda each: deferred([]) != each,
+        lambda each: baggage.set_baggage("other", "2", each),
+    ],
+)
+def test_deferred_context_reads_like_the_extracted_one(read):
+    headers = [("baggage", b"user=1")]
+    assert read(deferred(headers)) == read(tracing.context_in(headers))
+
+
+def test_propagator_may_read_the_context_that_it_extracts(telemetry):
+    class ReadingPropagator(TraceContextTextMapPropagator):
+        def extract(self, *arguments, **options):
+            during.append(current())
+            return super().extract(*arguments, **options)
+
+    during = []
+    propagate.set_global_textmap(ReadingPropagator())
+    token = context.attach(deferred(headers_of(1)))
+    try:
+        assert current() == (1, {})
+    finally:
+        context.detach(token)
+    assert during == [(0, {})]

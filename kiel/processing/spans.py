@@ -9,6 +9,9 @@ from kiel import futures, tracing
 from kiel.processing.events import message_of
 lazy from kiel.protocol.records.record_interface import Record
 
+# Stands for a tracer provider that may record spans
+_RECORDING = object()
+
 
 class Spans:
     """Starts and ends the spans of one ``process()`` call.
@@ -22,11 +25,42 @@ class Spans:
         self._group = group
         self._client_id = client_id
         self._are_batches = are_batches
+        # The API's provider, or None for none, if it is known to record nothing
+        self._idle_provider: Any = _RECORDING
+        self._trace: Any = None
+        self._attach: Any = None
+        self._new_context: Any = None
 
-    @property
-    def is_enabled(self) -> bool:
-        """Whether the application uses OpenTelemetry."""
-        return tracing.api() is not None
+    def prepare(self) -> bool:
+        """Check the tracer provider before some handlers start. Return whether the application uses OpenTelemetry."""
+        self._trace = tracing.api()
+        if self._trace is None:
+            return False
+        self._idle_provider = _RECORDING
+        try:
+            context = tracing.package().context
+            if self._new_context is None:
+                from kiel.processing.deferred_context import DeferredContext
+
+                self._new_context = DeferredContext
+            self._attach = context.attach
+            provider = getattr(self._trace, "_TRACER_PROVIDER", _RECORDING)
+            if tracing.tracer_for(context.Context()) is None:
+                self._idle_provider = provider
+        except Exception as error:  # OpenTelemetry may be misconfigured
+            tracing.log_failure(error)
+        return True
+
+    def begin_without_span(self, record: Record) -> bool:
+        """If the provider records nothing, do what ``begin`` would, and return True. `record` is the call's first."""
+        provider = self._idle_provider
+        # An earlier handler may have set a provider. get_tracer_provider() is too slow to call for each record.
+        if provider is _RECORDING or provider is not self._trace._TRACER_PROVIDER:  # noqa: SLF001
+            return False
+        context = self._new_context()
+        context.headers = () if self._are_batches else record.headers
+        self._attach(context)
+        return True
 
     async def begin(self, records: list[Record]) -> Any:
         """Start a handler's span for these raw Records, and make it current for the rest of the asyncio task.
@@ -68,7 +102,7 @@ class Spans:
 
     def unreadable(self, record: Record, error: BaseException) -> None:
         """Emit a failed span for a Record that cannot be deserialized."""
-        if not self.is_enabled:
+        if tracing.api() is None:
             return
         try:
             context = tracing.context_in(record.headers)
