@@ -2,10 +2,12 @@
 
 import codecs
 import json
+import math
+import tracemalloc
 
 import pytest
 
-from kiel.cli.commands.files import csv_parser, format_detector, text_decoder
+from kiel.cli.commands.files import csv_parser, format_detector, line_formats, text_decoder
 from kiel.exc import ConfigurationError, UsageError
 
 ANN = {"id": "1", "name": "Ann"}
@@ -13,12 +15,12 @@ BOB = {"id": "2", "name": "Bob"}
 PEOPLE_CSV = "id,name\n1,Ann\n2,Bob\n"
 
 
-def read(data, name="standard input", chunk_size=None, **settings):
+def read(data, name="standard input", chunk_size=None, max_record_bytes=math.inf, **settings):
     """Read `data` in chunks of `chunk_size` bytes. Return (values, keys, line numbers, [(rejected line, cause)])."""
     data = data.encode("utf-8") if isinstance(data, str) else data
     options = format_detector.Settings(**settings)
     format_detector.check(options)
-    reader = format_detector.FormatDetector(name, options)
+    reader = format_detector.FormatDetector(name, options, max_record_bytes)
     size = chunk_size or len(data) or 1
     chunks = [data[start : start + size] for start in range(0, len(data), size)]
     results = [reader.read(chunk, False) for chunk in chunks] + [reader.read(b"", True)]
@@ -449,3 +451,42 @@ def test_error_messages_escape_control_characters():
     ]
     assert len(messages) == 3
     assert not [each for each in messages if "\x1b" in each or "\u202e" in each]
+
+
+@pytest.mark.parametrize(
+    "name, before, long_line, after",
+    [
+        ("standard input", "", '{"id": 1, "offset": [%s{}]}' % ("{}," * 100000), '{"id": 2}'),
+        ("a.jsonl", '{"id": 2}\n', '{"id": 1, "items": [%s[]]}' % ("[]," * 100000), '{"id": 2}'),
+        ("a.csv", "id,name\n2,Ann\n", "ab," * 100000, "2,Bob"),
+    ],
+    ids=["first JSON line", "later JSON line", "CSV"],
+)
+def test_line_above_the_record_limit_is_rejected_unparsed(monkeypatch, name, before, long_line, after):
+    monkeypatch.setattr(line_formats, "MAX_CLASSIFIED_CHARACTERS", 1000)
+    data = "%s%s\n%s\n" % (before, long_line, after)
+    tracemalloc.start()
+    try:
+        _, keys, _, ((number, reason),) = read(data, name, max_record_bytes=2000, key="id")
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert set(keys) == {b"2"} and number == before.count("\n") + 1
+    assert reason.startswith("a line of %d characters is larger than the limit of 2000 bytes" % len(long_line))
+    assert peak < 12 * len(data)
+
+
+@pytest.mark.parametrize(
+    "line, kind",
+    [
+        ('{"a": [true, -1.5e+3, null, "\\ud83d\\ude00 text"], "b": {"c": false}, "d": "some more text"}', "object"),
+        ('[{"a": "first"}, {"a": "second"}, {"a": "third"}, {"a": "fourth"}, {"a": "fifth"}]', "list"),
+        ('{"rows": [{"a": "first"}, {"a": "second"}, {"a": "third"}, {"a": "fourth"}, {"a": 5},', "begun"),
+        ("[INFO] a log line that is long enough to be cut, and that ends in a bracket [main]", ""),
+        ('{"a": "twenty long"} is followed by text that is long enough to be cut, and by {}', ""),
+    ],
+)
+def test_long_first_line_is_classified_wherever_it_is_cut(monkeypatch, line, kind):
+    for length in range(20 if kind else 31, len(line) + 1):
+        monkeypatch.setattr(line_formats, "MAX_CLASSIFIED_CHARACTERS", length)
+        assert line_formats.classify_line(line) == kind

@@ -7,11 +7,12 @@ import csv
 import io
 import itertools
 import json
+import math
 import re
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from kiel.cli.commands.files.line_formats import NOTHING, Pair, Records, Refused, records_of, shown, to_bytes
+from kiel.cli.commands.files.line_formats import NOTHING, TOO_LONG, Pair, Records, Refused, records_of, shown, to_bytes
 from kiel.cli.commands.files.text_decoder import MAX_LINE_LENGTH
 from kiel.exc import UsageError
 
@@ -36,8 +37,12 @@ class _NeedMoreInput(Exception):
     """The next line has not been read yet."""
 
 
+class _LineTooLong(csv.Error):
+    """The next line cannot fit in a record."""
+
+
 class InvalidRow:
-    """A row with a quoting error or an oversized cell. It finds its own end, so that no line of it becomes a row.
+    """A row with a quoting error, or an oversized cell or line. It finds its own end, so no line of it becomes a row.
 
     The row ``is_open`` while a quoted cell continues, or while its quotes are unbalanced, as when a cell has
     unescaped ones.
@@ -45,7 +50,9 @@ class InvalidRow:
 
     def __init__(self, error: csv.Error, first_line: str, delimiter: str, is_spaced: bool) -> None:
         reason = "unclosed quote, or text after a closing quote (%s)" % error
-        if "field limit" in str(error):
+        if isinstance(error, _LineTooLong):
+            reason = str(error)
+        elif "field limit" in str(error):
             reason = "unclosed quote, or a cell of more than %d characters" % MAX_CELL_LENGTH
         self._text = "%s: %s" % (reason, shown(first_line.rstrip("\n")))
         # The group is empty if the cell continues on the next line.
@@ -99,20 +106,23 @@ class _Header(NamedTuple):
     is_fitting: bool
 
 
-def _with_end(lines: list[str], begin: int, is_last: bool) -> Iterator[str]:
-    yield from itertools.islice(lines, begin, None)
+def _with_end(lines: list[str], begin: int, is_last: bool, max_length: float) -> Iterator[str]:
+    for line in itertools.islice(lines, begin, None):
+        if len(line) > max_length:
+            raise _LineTooLong(TOO_LONG % (len(line) - 1, max_length))
+        yield line
     if not is_last:
         raise _NeedMoreInput
 
 
-def rows(lines: list[str], is_last: bool, delimiter: str, is_spaced: bool = False) -> Iterator[RowParts]:
+def rows(lines: list[str], is_last: bool, delimiter: str, is_spaced: bool, max_length: float) -> Iterator[RowParts]:
     """Yield the rows in `lines`. An incomplete final row is omitted, unless it is already invalid."""
     begin = 0
     csv.field_size_limit(MAX_CELL_LENGTH)
     while begin < len(lines):
         first = begin
         reader = csv.reader(
-            _with_end(lines, begin, is_last), delimiter=delimiter, skipinitialspace=is_spaced, strict=True
+            _with_end(lines, begin, is_last, max_length), delimiter=delimiter, skipinitialspace=is_spaced, strict=True
         )
         try:
             for cells in reader:
@@ -132,7 +142,15 @@ def rows(lines: list[str], is_last: bool, delimiter: str, is_spaced: bool = Fals
 class CsvParser:
     """Parses CSV rows. `key` names the key column, and `header` is the header's line number."""
 
-    def __init__(self, delimiter: str | None, key: str | None, header: int | None, encoding: str) -> None:
+    def __init__(
+        self,
+        delimiter: str | None,
+        key: str | None,
+        header: int | None,
+        encoding: str,
+        max_record_bytes: float = math.inf,
+    ) -> None:
+        self._max_record_bytes = max_record_bytes
         self._delimiter = delimiter
         self._key = key
         self._header = header
@@ -173,7 +191,7 @@ class CsvParser:
                 raise UsageError("line %d: %s; stopped reading" % (number, invalid))
             self._drop(invalid.extend(self._lines, 0))
             found.append(self._unfinished)
-        parsed = list(rows(self._lines, is_last, self._delimiter or ",", self._is_spaced))
+        parsed = list(rows(self._lines, is_last, self._delimiter or ",", self._is_spaced, self._max_record_bytes))
         found += [(self._first + row[0], row) for row in parsed]
         if parsed:
             self._drop(parsed[-1][1])
@@ -231,10 +249,10 @@ class CsvParser:
 
     def _find(self, sample: list[str], is_all: bool) -> _Header | None:
         """Return the header, or None if there are too few rows to detect it."""
-        tables = {
-            each: [row for row in map(CsvRow._make, rows(sample, is_all, each, True)) if row.filled or row.error]
-            for each in self._delimiter or DELIMITERS
-        }
+        tables = {}
+        for each in self._delimiter or DELIMITERS:
+            parsed = map(CsvRow._make, rows(sample, is_all, each, True, self._max_record_bytes))
+            tables[each] = [row for row in parsed if row.filled or row.error]
         headers = [header for header in itertools.starmap(_header, tables.items()) if header is not None]
         if self._header is not None:
             # --header-line names the header, or a title that clearly precedes a table.

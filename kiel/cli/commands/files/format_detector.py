@@ -1,5 +1,6 @@
 """Detects the format of an input file and selects its parser."""
 
+import math
 import os
 import re
 from collections.abc import Iterable
@@ -102,13 +103,15 @@ class FormatDetector:
     """Parses a file's bytes into records incrementally. ``hint`` is advice about the input, or None.
 
     :param name: the file name for error messages; its extension may select the format
+    :param max_record_bytes: longer lines of JSON or CSV are rejected without being parsed
     """
 
     # Set together with the format
     _lines: text_decoder.LineSplitter
 
-    def __init__(self, name: str, settings: Settings) -> None:
+    def __init__(self, name: str, settings: Settings, max_record_bytes: float = math.inf) -> None:
         self._name = name
+        self._max_record_bytes = max_record_bytes
         self._settings = settings
         self._decoder = text_decoder.TextDecoder(settings.encoding)
         self._head = _FirstLineBuffer()
@@ -149,15 +152,16 @@ class FormatDetector:
         _check_format(self._settings, form)
         encoding = self._decoder.encoding
         key = self._settings.key
+        limit = self._max_record_bytes
         # A plain line may contain a lone \r. If there is no \n at all, \r ends lines, as on classic Mac OS.
         self._lines = text_decoder.LineSplitter(form != PLAIN or "\n" not in text, encoding == BINARY)
         if form == CSV:
-            return csv_parser.CsvParser(self._settings.delimiter, key, self._settings.header, encoding)
+            return csv_parser.CsvParser(self._settings.delimiter, key, self._settings.header, encoding, limit)
         if self._settings.restore:
             return dump_parser.DumpParser(encoding)
         if form == JSON:
-            self.hint = dump_parser.HINT if dump_parser.is_dump(line) else None
-            return JsonLines(key, encoding)
+            self.hint = dump_parser.HINT if len(line) <= limit and dump_parser.is_dump(line) else None
+            return JsonLines(key, encoding, limit)
         return PlainLines(self._settings.delimiter, encoding, self._settings.null_marker)
 
     def _guess(self, line: str) -> str:

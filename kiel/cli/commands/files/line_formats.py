@@ -1,6 +1,7 @@
 """Parses plain lines and JSON Lines into records."""
 
 import json
+import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
@@ -9,6 +10,12 @@ from kiel.clients.record_serialization import from_json
 
 # The maximum number of input characters quoted in an error.
 MAX_QUOTED_CHARACTERS = 60
+
+# The reason for a line that is rejected unparsed, because parsing can take 30 times its size in memory.
+TOO_LONG = "a line of %d characters is larger than the limit of %d bytes for a record"
+
+# The format of a longer first line is detected from this many characters, and its last one.
+MAX_CLASSIFIED_CHARACTERS = 1024 * 1024
 
 
 class Attributes(NamedTuple):
@@ -137,8 +144,9 @@ class PlainLines:
 class JsonLines:
     """Validates each line as JSON, without reformatting it. `key` names the key field."""
 
-    def __init__(self, key: str | None, encoding: str) -> None:
+    def __init__(self, key: str | None, encoding: str, max_record_bytes: float = math.inf) -> None:
         self._key = key
+        self._max_record_bytes = max_record_bytes
         self._encoding = encoding
         self.kind = "JSON lines"
 
@@ -150,6 +158,8 @@ class JsonLines:
         line = line.strip(" \t")
         if not line:
             return None
+        if len(line) > self._max_record_bytes:
+            raise Refused(TOO_LONG % (len(line), self._max_record_bytes))
         value = to_bytes(line, self._encoding)
         try:
             document = from_json(value)
@@ -189,10 +199,20 @@ def classify_line(line: str) -> str:
     line = line.strip()
     if line[:1] not in ("{", "["):
         return ""
+    head = line[:MAX_CLASSIFIED_CHARACTERS]
     try:
-        json.loads(line)
+        json.loads(head)
     except json.JSONDecodeError as error:
-        return "begun" if error.pos >= len(line) else ""
+        if len(head) == len(line):
+            return "begun" if error.pos >= len(line) else ""
+        # The cut may fall within a string, an escape or a literal.
+        if not (error.msg.startswith("Unterminated string") or error.pos >= len(head) - len("-Infinity")):
+            return ""
+        if line[0] + line[-1] not in ("{}", "[]"):
+            return "begun"
     except ValueError, RecursionError:
         return ""
+    else:
+        if len(head) < len(line):
+            return ""
     return "object" if line[0] == "{" else "list"
