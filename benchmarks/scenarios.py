@@ -15,7 +15,8 @@ The job that a process gets (benchmarks/measure.py) is made of JOB, the client's
 - ``grouped``: whether kiel uses a GroupedConsumer; ``zookeeper``: the address of its ZooKeeper server
 - ``transactional_id``: that of whoever writes in transactions, and ``transaction_size``: the records of each
 - ``link``: "plain", "tls" or "delayed"; ``ca_file``: the certificate to trust, or None without TLS
-- ``json``: whether kiel uses its default JSON codecs; ``sampled``: whether a tracer records spans
+- ``json``: whether kiel uses its default deserializer instead of ``loads``
+- ``sampled``: whether a tracer records spans
 - ``idempotent``: whether the peers enable idempotence, as kiel always does; ``isolation_level``: the consumer's
 - ``live_rate``: the records per second that another process produces; ``settings``: for aiokafka's live consumer
 - ``yields``: whether aiokafka's consume loop yields to the event loop after each batch
@@ -166,7 +167,10 @@ def _consuming():
     yield _bulk("batch-1", "Consume batches of one", Data(1, 1500000, batch=1), THREE + (PURE,))
     markers = Data(1, 500000, batch=1, markers=True)
     yield _bulk("batch-1-markers", "Consume transactions of one", markers, isolation_level="read_committed")
-    yield _bulk("usual-json-consume", "Consume JSON", SIX_PARTITIONS, THREE, loads="msgspec.json:decode", json=True)
+    title = "Consume JSON, kiel's default against json.loads"
+    yield _bulk("usual-json-consume", title, SIX_PARTITIONS, THREE, loads="json:loads", json=True)
+    title = "Consume JSON, all clients with msgspec"
+    yield _bulk("usual-json-msgspec", title, SIX_PARTITIONS, THREE, loads="msgspec.json:decode")
     for codec in ("gzip", "snappy", "lz4", "zstd"):
         yield _bulk("codec-" + codec, "Consume " + codec, Data(6, 3000000, codec=codec))
     yield _bulk("tls-consume", "Consume over TLS", SIX_PARTITIONS, link="tls")

@@ -35,7 +35,6 @@ WORKLOADS = {
     ("service-process", "Run a handler per record"): "``process()``, CPU time (µs/record)",
     ("service-awaited", "Produce and await one at a time"): "Awaiting each ``produce()``, CPU time (µs/record)",
     ("shop", "CPU time per order, 30 orders/s (ms)"): "The shop at 30 orders/s, CPU time (ms/order)",
-    ("shop", "Highest arrival rate (orders/s)"): "The shop's highest arrival rate (orders/s)",
 }
 
 

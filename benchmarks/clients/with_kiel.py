@@ -12,8 +12,9 @@ def _tls(job):
 
 async def consume(job, meter):
     (topic,) = job.topics
+    deserializer = None if job.json else job.loads or bytes
     consumer = kiel.SingleConsumer(
-        job.brokers, deserializer=None if job.json else bytes, isolation_level=job.isolation_level, **_tls(job)
+        job.brokers, deserializer=deserializer, isolation_level=job.isolation_level, **_tls(job)
     )
     await consumer.connect()
     while meter.add(len(await consumer.consume(topic, start=consumer.BEGINNING))):

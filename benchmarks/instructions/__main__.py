@@ -1,4 +1,4 @@
-"""Compares the instructions per record of two versions of kiel.
+"""Compares the instructions per record of two versions of kiel, and the distinct functions of one live record.
 
     python -m benchmarks.instructions main                   the working tree against main
     python -m benchmarks.instructions HEAD~3 HEAD            two commits
@@ -28,11 +28,14 @@ ROWS = {
     "async_for": 20000,
     "consume_records": 20000,
     "process": 10000,
+    "process_otel": 10000,
     "loop": 20000,
     "live": 500,
     "live_loop": 500,
+    "live_process": 500,
     "live_floor": 500,
 }
+LIVE_ROWS = [row for row in ROWS if row.startswith("live")]
 
 
 def check_requirements() -> None:
@@ -45,17 +48,34 @@ def check_requirements() -> None:
         raise BenchmarkError("This benchmark measures the compiled extensions. Unset KIEL_PURE.")
 
 
+def run_in(tree: Path, *command: str) -> list[str]:
+    """Return the words that a command prints."""
+    # Python searches the current directory first, so kiel comes from the tree, and the benchmark from this checkout.
+    environment = {name: value for name, value in os.environ.items() if not re.match("PYTHON(?!HOME$)", name)}
+    environment.update(PYTHONPATH=str(builds.ROOT), PYTHONHASHSEED="0")
+    return builds.run(*command, cwd=tree, env=environment).decode().split()
+
+
 def count(tree: Path, broker_tree: Path, rows: list[str]) -> list[float]:
     """Return each row's instructions per record."""
     valgrind = ["valgrind", "--quiet", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={tree}/counts.%p"]
     client = [sys.executable, "-m", "benchmarks.instructions.client", str(broker_tree)]
     client += [f"{row}={ROWS[row]}" for row in rows]
-    # Python searches the current directory first, so kiel comes from the tree, and the benchmark from this checkout.
-    environment = {name: value for name, value in os.environ.items() if not re.match("PYTHON(?!HOME$)", name)}
-    environment.update(PYTHONPATH=str(builds.ROOT), PYTHONHASHSEED="0")
-    pids = builds.run(*valgrind, *client, cwd=tree, env=environment).decode().split()
+    pids = run_in(tree, *valgrind, *client)
     totals = [int((tree / f"counts.{pid}").read_bytes().rpartition(b"summary:")[2]) for pid in pids]
     return [(after - before) / ROWS[row] for row, before, after in zip(rows, totals[::2], totals[1::2])]
+
+
+def count_functions(tree: Path, broker_tree: Path, rows: list[str]) -> list[float]:
+    """Return each row's distinct functions per record."""
+    command = [sys.executable, "-m", "benchmarks.instructions.footprint", str(broker_tree)]
+    return [int(run_in(tree, *command, row, str(ROWS[row]))[0]) for row in rows]
+
+
+def show(heading: str, labels: list[str], rows: list[str], counts: list[list[float]]) -> None:
+    print(f"{heading:<20}{labels[0]:>14}{labels[1]:>14}{'ratio':>8}")
+    for row, before, after in zip(rows, *counts):
+        print(f"{row:<20}{before:>14,.0f}{after:>14,.0f}{after / before:>8.3f}")
 
 
 def compare(base: str, new: str | None, rows: list[str], jobs: int) -> None:
@@ -70,9 +90,12 @@ def compare(base: str, new: str | None, rows: list[str], jobs: int) -> None:
         list(pool.map(builds.install, trees, extensions))
         print("Counting instructions per record", file=sys.stderr)
         counts = list(pool.map(lambda tree: count(tree, trees[1], rows), trees))
-    print(f"{'row':<16}{labels[0]:>14}{labels[1]:>14}{'ratio':>8}")
-    for row, before, after in zip(rows, *counts):
-        print(f"{row:<16}{before:>14,.0f}{after:>14,.0f}{after / before:>8.3f}")
+        live = [row for row in rows if row in LIVE_ROWS]
+        functions = list(pool.map(lambda tree: count_functions(tree, trees[1], live), trees))
+    show("instructions", labels, rows, counts)
+    if live:
+        print()
+        show("distinct functions", labels, live, functions)
 
 
 def main() -> None:

@@ -4,10 +4,9 @@ This uses the kiel in the current directory, and does not need valgrind. FILE re
 """
 
 import argparse
-import cProfile
 import pstats
 
-from benchmarks.instructions import client, lockstep
+from benchmarks.instructions import footprint
 from benchmarks.instructions.__main__ import ROWS
 
 
@@ -16,12 +15,7 @@ def main() -> None:
     parser.add_argument("row", choices=ROWS)
     parser.add_argument("file", nargs="?")
     arguments = parser.parse_args()
-    lockstep.CLOCK.install()
-    from benchmarks.instructions.workloads import WORKLOADS
-
-    profile = cProfile.Profile()
-    switches = iter([profile.enable, profile.disable])
-    client.run_row(WORKLOADS[arguments.row], ROWS[arguments.row], ".", lambda: next(switches)())
+    profile = footprint.profile_row(arguments.row, ROWS[arguments.row], ".")
     print(f"{ROWS[arguments.row]:,} records")
     pstats.Stats(profile).sort_stats("tottime").print_stats()
     if arguments.file:

@@ -5,6 +5,7 @@ Each one warms up, calls `mark`, handles the row's records, and calls `mark` aga
 
 import asyncio
 import functools
+import importlib
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any
 
@@ -89,6 +90,12 @@ async def read_with_process(consumer: Any, handler: Handler) -> None:
     await consumer.process(handle, on_failure="raise")
 
 
+async def read_with_opentelemetry(consumer: Any, handler: Handler) -> None:
+    """A library has imported OpenTelemetry, but the application sets no tracer provider."""
+    importlib.import_module("opentelemetry.trace")
+    await read_with_process(consumer, handler)
+
+
 async def read_with_loop(consumer: Any, handler: Handler) -> None:
     await kiel.consume_until_closed(consumer, TOPIC, handler.handle, records=True)
 
@@ -146,6 +153,14 @@ async def handler_loop(consumer: Any, feed: LiveFeed) -> None:
     await kiel.consume_until_closed(consumer, TOPIC, handle)
 
 
+async def handler_process(consumer: Any, feed: LiveFeed) -> None:
+    async def handle(record: Any) -> None:
+        if not feed.handle([record.value]):
+            consumer.close()
+
+    await consumer.process(handle, on_failure="raise")
+
+
 async def live(read: Callable[..., Any], broker: BrokerProcess, count: int, mark: Mark) -> None:
     """This is not a GroupedConsumer, because the ZooKeeper client's threads cannot run on the virtual clock."""
     # The feed waits for the consumer, which would otherwise spend part of the run on trial pauses.
@@ -166,8 +181,10 @@ WORKLOADS = {
     "async_for": functools.partial(consume, read_iterator),
     "consume_records": functools.partial(consume, read_batches),
     "process": functools.partial(consume, read_with_process),
+    "process_otel": functools.partial(consume, read_with_opentelemetry),
     "loop": functools.partial(consume, read_with_loop),
     "live": functools.partial(live, consume_loop),
     "live_loop": functools.partial(live, handler_loop),
+    "live_process": functools.partial(live, handler_process),
     "live_floor": live_floor,
 }

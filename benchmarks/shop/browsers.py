@@ -60,6 +60,19 @@ class Browsers:
                 orders.append(asyncio.ensure_future(self._order(began + len(orders) / rate)))
         return seconds, await asyncio.gather(*orders)
 
+    async def saturate(self, count: int, seconds: float) -> tuple[float, list[float]]:
+        """Have `count` browsers order again as soon as they have an invoice. Return what ``arrive`` does."""
+        began = time.monotonic()
+        latencies = []
+
+        async def browse() -> None:
+            while time.monotonic() < began + seconds:
+                self.waiting += 1
+                latencies.append(await self._order(time.monotonic()))
+
+        await asyncio.gather(*[browse() for _ in range(count)])
+        return time.monotonic() - began, latencies
+
     def disconnect(self) -> None:
         while self._idle:
             self._idle.pop()[1].close()
