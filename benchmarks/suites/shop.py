@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import math
 import pathlib
 import re
 import resource
@@ -10,7 +9,7 @@ import socket
 import statistics
 import sys
 import uuid
-from collections.abc import Iterator
+from collections.abc import Awaitable, Iterator
 from typing import Any
 
 from benchmarks.figures import RUNS
@@ -30,11 +29,10 @@ PAUSE_SECONDS = 10
 PAUSE_RATE = 100
 CATCH_UP_GOAL_SECONDS = 5
 CATCH_UP_LIMIT_SECONDS = 30
-# A service keeps up if an order waits no longer than this, or no more orders wait than arrive in this time.
+# A service has caught up if no more orders wait than arrive in this time.
 BACKLOG_SECONDS = 0.25
-SEARCH_RATES = 50.0, 3200.0
-SEARCH_STEPS = 6
-STEP_SECONDS = 3
+SATURATING_BROWSERS = 200
+SATURATED_SECONDS = 5
 OPEN_FILES = 10000
 
 TOPICS_AND_GROUPS = re.compile(r'(?<!settings\[)"(orders|invoices|billing|archive)"')
@@ -73,12 +71,16 @@ def service(command: list[str], broker_port: int, zookeeper: str) -> Iterator[Br
             raise
 
 
-async def live(browsers: Browsers, rate: float, seconds: float, delay: float = 0) -> Run:
-    await asyncio.sleep(delay)
+async def timed(browsers: Browsers, ordering: Awaitable[tuple[float, list[float]]]) -> Run:
     before = float((await browsers.request(b"GET /cpu")).body)
-    elapsed, latencies = await browsers.arrive(rate, lambda now: now >= seconds)
+    elapsed, latencies = await ordering
     cpu = float((await browsers.request(b"GET /cpu")).body) - before
     return {"seconds": elapsed, "cpu_ms": 1000 * cpu / len(latencies), "p50_ms": 1000 * statistics.median(latencies)}
+
+
+async def live(browsers: Browsers, rate: float, seconds: float, delay: float = 0) -> Run:
+    await asyncio.sleep(delay)
+    return await timed(browsers, browsers.arrive(rate, lambda now: now >= seconds))
 
 
 async def catch_up(browsers: Browsers, rate: float, pause: float) -> Run:
@@ -95,26 +97,10 @@ async def catch_up(browsers: Browsers, rate: float, pause: float) -> Run:
     return {"seconds": elapsed, "catch_up": elapsed - pause}
 
 
-async def keeps_up(browsers: Browsers, rate: float, seconds: float) -> bool:
-    """A step ends early once a second's orders are waiting."""
-    elapsed, latencies = await browsers.arrive(rate, lambda now: now >= seconds or browsers.waiting > rate)
+async def saturated(browsers: Browsers, count: int, seconds: float) -> Run:
+    run = await timed(browsers, browsers.saturate(count, seconds))
     browsers.disconnect()
-    last_third = latencies[2 * len(latencies) // 3 :]
-    return elapsed >= seconds and statistics.median(last_third) <= BACKLOG_SECONDS
-
-
-async def highest_rate(browsers: Browsers, scale: float) -> Run:
-    seconds = STEP_SECONDS * scale
-    low, high = [rate * scale for rate in SEARCH_RATES]
-    for _ in range(SEARCH_STEPS):
-        rate = math.sqrt(low * high)
-        if await keeps_up(browsers, rate, seconds):
-            low = rate
-        else:
-            high = rate
-    if low == SEARCH_RATES[0] * scale and not await keeps_up(browsers, low, seconds):
-        raise TimeoutError("the service cannot keep up with %d orders/s; use an idle machine" % low)
-    return {"seconds": seconds, "rate": low}
+    return run
 
 
 def comparison(label: str, unit: str, metric: str, rounds: list[Any]) -> dict[str, Any]:
@@ -142,13 +128,14 @@ async def compare(port: int, zookeeper: str, count: int, scale: float) -> list[d
         for rate in LIVE_RATES:
             rows += await live_rows(shop, peer, rate, count, LIVE_SECONDS * scale)
         pauses = []
-        searches = []
+        saturations = []
         for _ in range(count):
             pauses.append([await catch_up(each, PAUSE_RATE * scale, PAUSE_SECONDS * scale) for each in (shop, peer)])
-            searches.append([await highest_rate(each, scale) for each in (shop, peer)])
-    highest = comparison("Highest arrival rate", "orders/s", "rate", searches)
+            load = round(SATURATING_BROWSERS * scale), SATURATED_SECONDS * scale
+            saturations.append([await saturated(each, *load) for each in (shop, peer)])
+    busy = comparison("CPU time per order at saturation", "ms", "cpu_ms", saturations)
     recovery = comparison("Catch-up, %d orders/s" % PAUSE_RATE, "s", "catch_up", pauses)
-    return [*rows, dict(highest, at_least=highest["baseline"]), dict(recovery, at_most=CATCH_UP_GOAL_SECONDS)]
+    return [*rows, dict(busy, at_most=busy["baseline"]), dict(recovery, at_most=CATCH_UP_GOAL_SECONDS)]
 
 
 def measure(port: int, smoke: bool) -> list[dict[str, Any]]:

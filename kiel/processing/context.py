@@ -124,10 +124,24 @@ class ProcessingContext:
             # One handler's context variables must not leak into the next handler.
             self.loop.call_soon(self._start, context=self._variables)
 
+    def start_now(self) -> None:
+        """Like ``start_soon``, for a task of ``process()`` that is about to wait. It saves an event-loop iteration."""
+        if self._is_start_scheduled:
+            return
+        try:
+            self._variables.run(self._start)
+        except (KeyboardInterrupt, SystemExit) as end:
+            # It must stop the event loop, but not the calling task: the program may still close the consumer.
+            self.loop.call_soon(_raise, end)
+
     def _start(self) -> None:
         self._is_start_scheduled = False
         if not self.is_halted:
             self.on_start()
+
+
+def _raise(error: BaseException) -> None:
+    raise error
 
 
 @dataclasses.dataclass(eq=False)

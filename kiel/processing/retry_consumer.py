@@ -336,6 +336,11 @@ class RetryConsumer:
             self._tracker.passed(tp, position)
             self._context.start_soon()
 
+    @property
+    def awaits_space(self) -> bool:
+        """Whether due records are waiting for buffer space."""
+        return self._due.are_held
+
     def resume_ready(self) -> None:
         """Deliver due records that were waiting for buffer space."""
         if self._due.are_held:

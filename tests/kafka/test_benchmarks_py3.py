@@ -121,7 +121,7 @@ def test_shop_rows_are_published(kafka, tmpdir):
     path = str(tmpdir.join("results.json"))
     assert main(["--smoke", "--only", "shop", "--save", path, "--port", str(kafka.port(1))]) == 0
     tables = "".join(rst(report.load(path)))
-    for label in "CPU time per order", "Highest arrival rate", "Catch-up, ":
+    for label in "CPU time per order", "CPU time per order at saturation", "Catch-up, ":
         assert label in tables
 
 
