@@ -23,6 +23,7 @@ from kiel.log_once import LogOnce
 from kiel.zookeeper import shared_parents, shares
 from kiel.zookeeper.allocator_states import JOINING, READ_DUE, TRANSITIONS
 from kiel.zookeeper.group_assignment import GroupAssignment
+from kiel.zookeeper.group_pause import GroupPause
 from kiel.zookeeper.link import Link
 from kiel.zookeeper.offset_store import OffsetStore
 from kiel.zookeeper.owner_cleanup import OwnerCleanup
@@ -97,6 +98,7 @@ class PartitionAllocator(object):
 
     The allocator and its callbacks run on one event loop. `on_rebalance` and `on_error` may be coroutines, which run in
     the background; their errors are logged. ``members`` and ``partitions`` are the sets stored in ZooKeeper.
+    While ``kiel groups pause`` has paused the group, ``allocation`` is empty and ``is_paused`` is true.
     """
 
     def __init__(
@@ -140,6 +142,7 @@ class PartitionAllocator(object):
         self._owner_cleanup = OwnerCleanup(self.link, self._root + "/owners")
         self._shared_set = SharedSet(self.link, self._root + "/partitions", self._look_again, self._create_parents)
         self.offset_store = OffsetStore(self.link, self._root + "/saved-offsets", self._create_parents)
+        self.pause = GroupPause(self.link, self._root, self.group_name, self._look_again)
         self._creator_pid = os.getpid()
         self._set_identity()
         self._seeds = set()  # the partitions that this member adds to a new partition list
@@ -295,6 +298,11 @@ class PartitionAllocator(object):
         for topic, number in sorted(tps if self.link.session.state != "silent" else ()):
             found.setdefault(topic, []).append(number)
         return found
+
+    @property
+    def is_paused(self):
+        """Whether the group is paused. This member may still be handing over its partitions."""
+        return self.pause.id is not None
 
     @gen.coroutine
     def take(self, places):
@@ -512,7 +520,7 @@ class PartitionAllocator(object):
         try:
             if was_stale:
                 yield self.link.heartbeat.confirm()
-                is_member = yield self._party.join(self._topics, self._reading, self._kafka_cluster_id)
+                is_member = yield self._party.join(self._topics, self._reading, self._kafka_cluster_id, self.pause.id)
             else:
                 is_member = yield self._party.is_member()
             if was_stale and is_member:
@@ -591,6 +599,9 @@ class PartitionAllocator(object):
     @gen.coroutine
     def _read(self):
         session_id = self.link.session_id
+        # This follows the join: a pause either waits for this member, or is seen here.
+        if (yield self.pause.refresh()):
+            self._follow_pause()
         known = yield self._read_partitions()
         members = yield self._party.members()
         self._warn_of_other_clusters(members)
@@ -612,12 +623,18 @@ class PartitionAllocator(object):
         if error is not None:
             raise error
 
+    def _follow_pause(self):
+        """A pause does not wait for the assignment, whose allocator may fail. The next join confirms it."""
+        self.places = frozenset()
+        self._look_again()
+        self._on_rebalance()
+
     @gen.coroutine
     def _apply_assignment(self, session_id):
         if session_id == self.link.session_id and self.link.session.state != "lost":
             self._allocated = self.partitions
             self._fire("allocated")
-            self._take_share(self._assignment.own_partitions())
+            self._take_share(frozenset() if self.is_paused else self._assignment.own_partitions())
             yield self._assignment.publish()
 
     def _take_share(self, tps):

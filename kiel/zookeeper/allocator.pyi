@@ -3,6 +3,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from kiel.zookeeper.group_assignment import GroupAssignment
+from kiel.zookeeper.group_pause import GroupPause
 from kiel.zookeeper.link import Link
 from kiel.zookeeper.offset_store import OffsetStore
 from kiel.zookeeper.owners import Owners
@@ -33,6 +34,8 @@ class PartitionAllocator:
     ) -> None: ...
     @property
     def allocation(self) -> dict[str, list[int]]: ...
+    @property
+    def is_paused(self) -> bool: ...
     def start(self, seed_partitions: _Partitions, timeout_ms: float = 60000) -> Future[None]: ...
     def stop(self) -> Future[None]: ...
     def take(self, places: _TPs) -> Future[tuple[frozenset[tuple[str, int]], frozenset[tuple[str, int]]]]: ...
@@ -47,6 +50,7 @@ class PartitionAllocator:
     link: Link
     owners: Owners
     offset_store: OffsetStore
+    pause: GroupPause
     _assignment: GroupAssignment
     @property
     def shared(self) -> dict[str, set[int]]: ...

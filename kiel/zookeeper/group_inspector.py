@@ -3,10 +3,17 @@
 import json
 import logging
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from kazoo.client import KazooState
-from kazoo.exceptions import KazooException, NoAuthError, NoNodeError, SessionClosedRequireSaslError
+from kazoo.exceptions import (
+    KazooException,
+    NoAuthError,
+    NodeExistsError,
+    NoNodeError,
+    NotEmptyError,
+    SessionClosedRequireSaslError,
+)
 from tornado import gen
 lazy from tornado.concurrent import Future
 
@@ -14,6 +21,8 @@ from kiel import clock, futures
 from kiel.exc import ClosedError, ConfigurationError, KielError, ZooKeeperError
 from kiel.zookeeper import shares
 from kiel.zookeeper.bridge import Bridge
+from kiel.zookeeper.group_pause import PAUSED
+from kiel.zookeeper.party import read_json
 from kiel.zookeeper.secure_defaults import kazoo_options
 from kiel.zookeeper.validation import check_hosts, check_interpreter, check_name, invalid_options
 
@@ -24,12 +33,34 @@ POLL_SECONDS = 0.1
 
 
 class AccessDenied(ZooKeeperError):
-    """ZooKeeper denies a read with these credentials. Other groups may still be readable."""
+    """ZooKeeper denies a request with these credentials. Other groups may still be readable."""
+
+
+class GroupState(NamedTuple):
+    """``members`` is {name: {topic: [owned partitions]}}. ``confirmed`` are those that have seen the current pause."""
+
+    members: dict[str, dict[str, list[int]]]
+    is_paused: bool
+    confirmed: frozenset[str]
+
+    @property
+    def active(self) -> list[str]:
+        """The members that may be consuming or committing."""
+        return sorted(name for name, owned in self.members.items() if owned or name not in self.confirmed)
 
 
 def _all(requests: list[Future[Any]]) -> Future[list[Any]]:
     """Raise only the first error: concurrent requests fail for the same reason."""
     return gen.multi(requests, quiet_exceptions=KielError)
+
+
+def _is_znode_name(group: str) -> bool:
+    """A Kafka group name need not be a valid znode name."""
+    try:
+        check_name("group", group)
+    except ConfigurationError:
+        return False
+    return True
 
 
 class GroupInspector:
@@ -71,17 +102,34 @@ class GroupInspector:
         return sorted(names)
 
     def member_names(self, group: str) -> Future[list[str]]:
-        try:
-            check_name("group", group)
-        except ConfigurationError:
-            # A Kafka group name need not be a valid znode name.
+        if not _is_znode_name(group):
             return futures.resolved([])
         return self._children("%s/%s/members" % (self._root, group))
+
+    @futures.public_coroutine
+    def is_paused(self, group: str) -> Any:
+        return (yield self._stat(group, PAUSED)) is not None
+
+    @futures.public_coroutine
+    def state(self, group: str) -> Any:
+        """Return the GroupState. The owners are read last, because a member claims nothing after its confirmation."""
+        pause, names = yield _all([self._stat(group, PAUSED), self.member_names(group)])
+        confirmed = []
+        if pause is not None:
+            texts = yield _all([self._text("%s/%s/members/%s" % (self._root, group, name)) for name in names])
+            pause_ids = [read_json(text.encode()).get(PAUSED) for text in texts]
+            confirmed = [name for name, pause_id in zip(names, pause_ids) if pause_id == pause.czxid]
+        members = yield self._owned_by(group, names)
+        return GroupState(members, pause is not None, frozenset(confirmed))
 
     @futures.public_coroutine
     def members(self, group: str) -> Any:
         """Return {member name: {topic: [owned partitions]}}, which is empty for an unknown group."""
         names = yield self.member_names(group)
+        return (yield self._owned_by(group, names))
+
+    @gen.coroutine
+    def _owned_by(self, group: str, names: list[str]) -> Any:
         if not names:
             return {}
         root = "%s/%s" % (self._root, group)
@@ -115,6 +163,13 @@ class GroupInspector:
         return {(topic, number) for topic, number in tps if topic in topics}
 
     @gen.coroutine
+    def _stat(self, group: str, *names: str) -> Any:
+        """Return the stat of a group's znode or of one below it, or None if it does not exist."""
+        if not _is_znode_name(group):
+            return None
+        return (yield self._request("exists", "/".join([self._root, group, *names])))
+
+    @gen.coroutine
     def _text(self, path: str) -> Any:
         """Return a znode's data, or "" if it does not exist."""
         try:
@@ -132,20 +187,21 @@ class GroupInspector:
         return names
 
     @gen.coroutine
-    def _request(self, method: str, path: str) -> Any:
+    def _request(self, method: str, path: str, *arguments: Any, **options: Any) -> Any:
         self._check_running()
         if not self._is_connected:
             yield self._connect()
         try:
-            result = yield futures.within(self._seconds, self._bridge.call(method, path))
-        except NoNodeError:
+            result = yield futures.within(self._seconds, self._bridge.call(method, path, *arguments, **options))
+        except NoNodeError, NodeExistsError, NotEmptyError:
             raise
         except (KazooException, gen.TimeoutError) as error:
             # A server with enforce.auth.enabled sends the second error.
             if isinstance(error, (NoAuthError, SessionClosedRequireSaslError)):
                 text = "ZooKeeper at %s: access to %s is denied; check auth_data in zk_options"
                 raise AccessDenied(text % (self._hosts, path))
-            raise ZooKeeperError("ZooKeeper at %s: could not read %s: %r" % (self._hosts, path, error))
+            verb = method if method in ("create", "delete", "set") else "read"
+            raise ZooKeeperError("ZooKeeper at %s: could not %s %s: %r" % (self._hosts, verb, path, error))
         return result
 
     @gen.coroutine

@@ -144,6 +144,14 @@ class Owners(object):
         ]
 
     @gen.coroutine
+    def topics(self):
+        """Return the topics that may have owners."""
+        try:
+            return (yield self._link.call("get_children", self._path))
+        except NoNodeError:
+            return []
+
+    @gen.coroutine
     def owned(self, topic):
         """Return the set of the topic's partitions that have an owner."""
         try:

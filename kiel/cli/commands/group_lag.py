@@ -12,9 +12,10 @@ from typing import NamedTuple
 
 from kiel import Admin
 from kiel.cli.commands import command_runner, output, zookeeper_groups, zookeeper_offsets
-from kiel.clients.admin import GroupLag, GroupListing, GroupMember
+from kiel.clients.admin import GroupLag, GroupListing
+from kiel.clients.admin.group_snapshot import for_each
 from kiel.clients.admin.groups import NOT_FOUND, ZOOKEEPER, is_unknown_group
-from kiel.clients.admin.lag_inspector import LagInspector
+from kiel.clients.admin.lag_inspector import LagInspector, Owners
 from kiel.clients.admin.per_resource_results import Results, checked, failures, is_error, successes
 from kiel.exc import AdminError, BrokerError, DeadlineError, KielError
 from kiel.type_aliases import TP
@@ -35,7 +36,7 @@ CONCURRENT_GROUPS = 4
 
 
 class PartitionLag(NamedTuple):
-    """A GroupLag, the age of the next record, and the id and host of the member that owns the partition."""
+    """A GroupLag, the age of the next record, its owner's id and host, and whether the group is paused."""
 
     committed: int | None
     end: int | None
@@ -43,10 +44,13 @@ class PartitionLag(NamedTuple):
     age_ms: int | None
     owner: str | None
     host: str | None
+    is_paused: bool
 
     def cells(self) -> tuple[object, ...]:
         # The host comes first, because a narrow terminal cuts off the end. A ZooKeeper member's id contains it.
         owner = "%s/%s" % (self.host.lstrip("/"), self.owner) if self.host else self.owner
+        if self.is_paused:
+            owner = "(paused)" if owner is None else "(pausing) " + owner
         return self.committed, self.end, self.lag, output.age_text(self.age_ms), owner
 
 
@@ -86,24 +90,23 @@ async def _show(args: argparse.Namespace, admin: LagInspector) -> None:
         await asyncio.sleep(args.watch)
 
 
-async def _lags(args: argparse.Namespace, admin: Admin, groups: list[str]) -> Results:
+async def _lags(args: argparse.Namespace, admin: LagInspector, groups: list[str]) -> Results:
     """Return {group: Lag or KielError}."""
-    results: Results = {}
-    for name in groups:
+
+    async def look_up(name: str) -> Lag | KielError | None:
         try:
             lag = await admin.lag(name, args.topic)
             if args.topic and not args.groups:
-                lag = await _without_unrelated_topics(admin, name, lag)
-                if not lag:
-                    continue
-            results[name] = lag
+                return await _without_unrelated_topics(admin, name, lag) or None
+            return lag
         except AccessDenied as error:
-            results[name] = error
+            return error
         except BrokerError as error:
             # The group may have been deleted since it was listed, or be of a type that commits no offsets.
-            if args.groups or error.code != NOT_FOUND:
-                results[name] = error
-    return results
+            return error if args.groups or error.code != NOT_FOUND else None
+
+    await admin.take_snapshot(groups, args.topic)
+    return {name: each for name, each in (await for_each(groups, look_up)).items() if each is not None}
 
 
 async def _all_with_details(
@@ -132,9 +135,9 @@ async def _with_details(
     ages, owners = await asyncio.gather(_ages(admin, group, lag, omissions), _owners(admin, group, omissions))
 
     def detailed(tp: TP, each: GroupLag) -> PartitionLag:
-        member = owners.get(tp)
+        member = owners.members.get(tp)
         owner, host = (None, None) if member is None else (member.id, member.host)
-        return PartitionLag(*each, ages.get(tp), owner, host)
+        return PartitionLag(*each, ages.get(tp), owner, host, owners.is_paused)
 
     return {
         topic: {number: detailed((topic, number), each) for number, each in parts.items()}
@@ -160,12 +163,12 @@ async def _ages(admin: LagInspector, group: str, lag: Lag, omissions: Omissions)
     return {tp: max(0, now_ms - timestamp) for tp, timestamp in successes(timestamps).items()}
 
 
-async def _owners(admin: LagInspector, group: str, omissions: Omissions) -> dict[TP, GroupMember]:
+async def _owners(admin: LagInspector, group: str, omissions: Omissions) -> Owners:
     try:
         return await admin.owners(group)
     except KielError as error:
         omissions["group %s: OWNER is unknown: %s" % (group, error)] = error
-        return {}
+        return Owners({})
 
 
 def _committed_topics(lag: Lag) -> list[str]:
@@ -192,10 +195,13 @@ async def _warnings(
 ) -> list[str]:
     warnings = [] if args.groups else [zookeeper_groups.unlisted_warning(args, admin)]
     failed = failures(results)
-    for name in args.groups or [each.name for each in listed.values() if each.kind == ZOOKEEPER]:
-        if name in failed:
-            continue
+
+    async def storage_warning(name: str) -> str | None:
         lag = results.get(name, {})
-        if not _committed_topics(lag):
-            warnings.append(await zookeeper_offsets.warning(args, admin, name, args.topic or list(lag)))
+        if name in failed or _committed_topics(lag):
+            return None
+        return await zookeeper_offsets.warning(args, admin, name, args.topic or list(lag))
+
+    names = args.groups or [each.name for each in listed.values() if each.kind == ZOOKEEPER]
+    warnings += (await for_each(names, storage_warning)).values()
     return [text for text in warnings if text]

@@ -9,6 +9,7 @@ from kiel.cli.commands import (
     changes,
     command_runner,
     group_lag,
+    group_pause,
     group_skip,
     offset_copy,
     offset_reset,
@@ -18,7 +19,7 @@ from kiel.cli.commands import (
 )
 from kiel.cli.commands.records import offset_bounds
 from kiel.clients.admin import OffsetAndMetadata
-from kiel.clients.admin.groups import SHARE, ZOOKEEPER, Group, GroupMember
+from kiel.clients.admin.groups import PAUSED, SHARE, ZOOKEEPER, Group, GroupMember
 from kiel.exc import UsageError
 from kiel.protocol.delete_groups import DeleteGroupsRequest
 from kiel.protocol.offset_delete import OffsetDeleteRequest
@@ -48,7 +49,10 @@ def add_to(commands: command_runner.Subparsers) -> None:
         "--watch", type=float, nargs="?", const=2.0, metavar="SECONDS", help="refresh at this interval (default: 2)"
     )
     lag.add_argument("--topic", action="append", help="only this topic; repeatable; required before Kafka 0.10.2")
-    reset = action("reset", offset_reset.reset, "reset the offsets of an inactive consumer group", ("group", ""))
+    text = "pause a GroupedConsumer group, and wait until its members have committed and released their partitions"
+    action("pause", group_pause.pause, text, ("group", ""))
+    action("resume", group_pause.resume, "resume a paused group at its committed offsets", ("group", ""))
+    reset = action("reset", offset_reset.reset, "reset the offsets of an inactive or paused group", ("group", ""))
     offset_reset.add_to(reset)
     skip = add("skip", None, "skip one record that a consumer group keeps retrying")
     group_skip.add_to(skip)
@@ -95,7 +99,7 @@ async def _describe(args: argparse.Namespace, admin: Admin) -> None:
             if group.kind == ZOOKEEPER:
                 unowned = await _unowned_partitions(args, group)
                 documents[name]["unowned"] = unowned
-                if unowned:
+                if unowned and group.state != PAUSED:
                     members = [*members, GroupMember("(no owner)", None, None, None, unowned)]
             for each in members:
                 rows.append((name, group.state, each.id, each.host, command_runner.partitions_text(each.partitions)))

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from kiel import clock
-from kiel.clients.admin import Admin
+from kiel.clients.admin.group_snapshot import GroupSnapshot
 from kiel.clients.admin.groups import SHARE, GroupMember, is_unknown_group
 from kiel.clients.admin.per_resource_results import Results, by_topic, error_of
 from kiel.exc import DeadlineError, KielError
@@ -32,6 +32,13 @@ GROUP_BYTES = 32 * 1024 * 1024
 _OVER_LIMIT = "a group's lookups stop after %d MiB or %g s; name fewer groups, or select partitions with --topic"
 
 
+class Owners(NamedTuple):
+    """The members that own a group's partitions, and whether the group is paused."""
+
+    members: dict[TP, GroupMember]
+    is_paused: bool = False
+
+
 class _Search(NamedTuple):
     """The ``timestamp`` of the record that was found. If it is None, the search resumes at ``offset``."""
 
@@ -39,33 +46,36 @@ class _Search(NamedTuple):
     timestamp: int | None = None
 
 
-class LagInspector(Admin):
+class LagInspector(GroupSnapshot):
     """The client of ``kiel groups lag``."""
 
     def _lookup_deadline(self) -> float:
         return min(self._deadline(), clock.now() + LOOKUP_SECONDS)
 
-    async def owners(self, group: str) -> dict[TP, GroupMember]:
+    async def owners(self, group: str) -> Owners:
         """Return the member that consumes each partition. A share group's partitions have no single owner."""
         deadline = self._lookup_deadline()
         described = (await self._describe_kafka_groups([group], deadline))[group]
         if isinstance(described, KielError) and not is_unknown_group(described):
             raise _lookup_error(described)
         if getattr(described, "kind", None) == SHARE:
-            return {}
+            return Owners({})
+        is_paused = False
         members: list[GroupMember] = getattr(described, "members", [])
         # Members in Kafka supersede those in ZooKeeper, which keep their owner znodes.
         if not members and self._observer is not None:
-            found = await self._query_zookeeper(deadline, self._observer.members(group))
+            found = await self._zookeeper_state(group, deadline)
             if isinstance(found, KielError):
                 raise _lookup_error(found)
-            members = [GroupMember(name, None, None, None, owned) for name, owned in found.items()]
-        return {
+            members = [GroupMember(name, None, None, None, owned) for name, owned in found.members.items()]
+            is_paused = found.is_paused
+        by_partition = {
             (topic, number): member
             for member in members
             for topic, numbers in member.partitions.items()
             for number in numbers
         }
+        return Owners(by_partition, is_paused)
 
     async def first_timestamps(self, ranges: Mapping[TP, range]) -> Results:
         """Return {(topic, partition): the timestamp of the first record in its range of offsets, or KielError}.

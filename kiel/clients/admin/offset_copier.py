@@ -123,7 +123,7 @@ class OffsetCopier(Admin):
         if to_zookeeper and not can_store_offsets_in_zookeeper(self.cluster.metadata_source.versions):
             raise UsageError("cannot copy offsets to ZooKeeper: the brokers use KRaft. Keep the offsets in Kafka")
         await self._znodes.check_cluster(self.cluster.cluster_id)
-        checked(await self._check_inactive([group], self._deadline(), workers_stopped))
+        checked(await self._check_inactive([group], self._deadline(), workers_stopped, allows_paused=False))
         members = await self._znodes.java_members(group)
         if members:
             text = "group %s has %d active member(s) of Kafka's old consumer, such as %s; stop them first"

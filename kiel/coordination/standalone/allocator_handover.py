@@ -12,6 +12,7 @@ from typing import Any
 from tornado import gen, locks
 
 from kiel import clock, escaping
+from kiel.coordination.offsets.paused_offsets import PausedOffsets
 lazy from kiel.background_tasks import BackgroundTasks
 lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.consumer_interface import Consumer
@@ -49,6 +50,8 @@ class AllocatorHandover:
         self._releasing: set[TP] = set()
         self._claiming = locks.Lock()
         self._is_revoking = False
+        self._paused_offsets = PausedOffsets(consumer, tasks, allocator)
+        self._paused_offsets.follow()
         allocator.handovers.append(self)
 
     def readable(self, topic: str, partitions: list[int]) -> list[int]:
@@ -74,6 +77,7 @@ class AllocatorHandover:
             self.retained -= revoked
             self._tasks.spawn(self.allocator.release(revoked))
         elif not self._consumer.closing:
+            self._paused_offsets.follow()
             self._tasks.spawn(self.claim())
             if not self._is_revoking:
                 self._tasks.spawn(self._revoke())

@@ -14,6 +14,11 @@ class OwnGroupAssignment(StandaloneAssignment):
 
     _handover: AllocatorHandover | None = None
 
+    @property
+    def is_group_paused(self) -> bool | None:
+        """None unless the consumer's ``allocation`` has come from a PartitionAllocator."""
+        return None if self._handover is None else self._handover.allocator.is_paused
+
     def allocated(self, topic: str, allocation: Any) -> list[int]:
         listed = super().allocated(topic, allocation)
         allocator = getattr(allocation, "allocator", None)

@@ -112,7 +112,7 @@ class UnreadPartitions:
         if missing:
             self._member.znodes_missing(frozenset(missing))
         awaited = frozenset(tp for tp in self._member.awaited() if self._group.used.includes(tp[0]))
-        self._note(unowned - missing, awaited)
+        self._note(set() if self._allocator.is_paused else unowned - missing, awaited)
 
     def _check_missing(self) -> None:
         for topic in self._group.used.missing():

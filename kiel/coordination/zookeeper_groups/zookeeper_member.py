@@ -121,7 +121,7 @@ class ZookeeperMember(UnfencedMember):
     @property
     def is_rebalancing(self):
         # If superseded members failed their readiness probes, the first ManagedConsumer would get all HTTP requests.
-        return self._state in ("connected", "suspended", "superseded") and not self.is_assigned
+        return self._state in ("connected", "suspended", "superseded", "paused") and not self.is_assigned
 
     @property
     def awaits_application(self):
@@ -135,6 +135,8 @@ class ZookeeperMember(UnfencedMember):
     def _state(self):
         if self._poll_timer.has_left:
             return "absent"
+        if self._allocator.is_paused and self._session.state in ("connected", "suspended"):
+            return "paused"
         if self._is_superseded and self._session.state in ("connected", "suspended"):
             return "superseded"
         return self._session.state

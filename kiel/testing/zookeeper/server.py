@@ -107,7 +107,7 @@ class ClientConnection:
         if isinstance(result, UnimplementedError):
             log.warning(
                 "EmbeddedZooKeeper rejected a request with opcode %d: it supports only the operations that kiel uses. "
-                "Use a real ZooKeeper for SASL, ACL requests, sequential znodes and kazoo's recipes",
+                "Use a real ZooKeeper for SASL, ACLs, sequential znodes and kazoo's recipes",
                 request.type,
             )
         self._send(wire.encode_response(xid, self._state.zxid, request, result))

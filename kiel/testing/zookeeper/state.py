@@ -13,6 +13,7 @@ from typing import Any
 from kazoo import exceptions
 from kazoo.protocol import serialization as requests
 from kazoo.protocol.states import EventType
+from kazoo.security import OPEN_ACL_UNSAFE
 
 from kiel.testing.zookeeper import znodes
 lazy from kiel.testing.server import BrokerTimers
@@ -123,6 +124,10 @@ class ZooKeeperState:
         self._renew(session)
         if isinstance(request, (requests.Exists, requests.GetData, requests.GetChildren)):
             return self._read(session.connection, request)
+        if isinstance(request, requests.GetACL):
+            # No ACL is enforced.
+            znode = self._tree.get(request.path)
+            return exceptions.NoNodeError() if znode is None else (OPEN_ACL_UNSAFE, znodes.stat(znode))
         if isinstance(request, (requests.Create, requests.SetData, requests.Delete)):
             return self._write(session, [request])[0]
         if isinstance(request, requests.Transaction):

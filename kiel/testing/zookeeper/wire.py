@@ -86,6 +86,7 @@ _FIELDS: dict[Any, tuple[Callable[[_Reader], Any], ...]] = {
     requests.Exists: (_Reader.string, _Reader.flag),
     requests.GetData: (_Reader.string, _Reader.flag),
     requests.GetChildren: (_Reader.string, _Reader.flag),
+    requests.GetACL: (_Reader.string,),
     requests.Create: (_Reader.string, _Reader.buffer, _Reader.acls, _Reader.integer),
     requests.SetData: (_Reader.string, _Reader.buffer, _Reader.integer),
     requests.Delete: (_Reader.string, _Reader.integer),
@@ -137,6 +138,10 @@ def _encode_result(request: Any, result: Any) -> bytes:
     if isinstance(request, requests.GetData):
         data, stat = result
         return encode_buffer(data) + _STAT.pack(*stat)
+    if isinstance(request, requests.GetACL):
+        acls, stat = result
+        entries = [struct.pack(">i", perms) + b"".join(map(_encode_string, identity)) for perms, identity in acls]
+        return struct.pack(">i", len(acls)) + b"".join(entries) + _STAT.pack(*stat)
     if isinstance(request, requests.GetChildren):
         return struct.pack(">i", len(result)) + b"".join(map(_encode_string, result))
     if isinstance(request, requests.Transaction):

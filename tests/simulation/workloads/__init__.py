@@ -11,6 +11,7 @@ from tests.simulation.workloads import (
     groups,
     manual_workers,
     operation,
+    pauses,
     processing,
     processing_operations,
     processing_tour,
@@ -191,4 +192,13 @@ WORKLOADS["group-skip"] = Workload(
     excluded_faults=tuple(name for name in FAULTS if name not in skips.FAULTS),
     fault_seconds=(10, 20),
     spares=("tour",),
+)
+WORKLOADS["group-pause"] = Workload(
+    pauses.run,
+    3,
+    pauses.TOPICS,
+    ("4", "3.9"),
+    excluded_faults=tuple(name for name in FAULTS if name not in pauses.FAULTS),
+    old_broker_share=0.2,
+    spares=("tour", "produce", "group", "grouped"),
 )

@@ -1,0 +1,201 @@
+"""Keeps a paused ZooKeeper group's committed offsets from expiring.
+
+Kafka sees no members in such a group, so it counts each offset's retention from its last commit. During a pause nobody
+owns the partitions, so every member recommits the group's offsets with their commit metadata.
+
+These requests bypass the consumer's response handlers and its member, which both concern only owned partitions.
+"""
+
+import random
+from typing import Any
+
+from kazoo.exceptions import KazooException, NoAuthError, NoNodeError
+from tornado import gen
+
+from kiel import clock, escaping
+from kiel.coordination.offsets.commits import Committed
+from kiel.coordination.offsets.offset_recommit import STEPS
+from kiel.coordination.partition_lists import chunks
+from kiel.exc import BrokerConnectionError, KielError
+from kiel.groups.protocol import by_topic, committed_by_topic
+from kiel.log_once import LogOnce
+from kiel.protocol import errors
+from kiel.protocol.coordinator import GroupCoordinatorRequest
+from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
+from kiel.protocol.offset_fetch import LISTS_ALL, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
+from kiel.zookeeper.group_pause import PauseLock
+lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.connection.connection import Connection
+lazy from kiel.consuming.consumer_interface import Consumer
+lazy from kiel.type_aliases import TP
+lazy from kiel.zookeeper.allocator import PartitionAllocator
+
+log = escaping.logger(__name__)
+
+LANE = "paused offsets"
+
+# The partitions in one commit
+BATCH_SIZE = 200
+
+# The default of offset_refresh_ms, for a consumer without that setting
+DEFAULT_SECONDS = 3600.0
+
+RELEASE_RETRY_SECONDS = 1.0
+
+# A failure is logged once this many attempts in a row have failed. A coordinator's move fails fewer.
+WARN_AFTER_FAILURES = 5
+
+FAILING = (
+    "group %s is paused and cannot refresh its committed offsets, which may expire (offsets.retention.minutes): %r"
+)
+
+# The topic was deleted, or Kafka 0.9 has no offset for the partition.
+_UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
+
+
+class PausedOffsets:
+    """`seconds` is the maximum age of a committed offset."""
+
+    def __init__(
+        self, client: Consumer, tasks: BackgroundTasks, allocator: PartitionAllocator, seconds: float = DEFAULT_SECONDS
+    ) -> None:
+        self._client = client
+        self._tasks = tasks
+        self._allocator = allocator
+        self._group = allocator.group_name
+        self._seconds = seconds
+        self._is_running = False
+        self._log_once = LogOnce(log)
+
+    def follow(self) -> None:
+        """The group may have been paused."""
+        if self._is_due() and not self._is_running:
+            self._is_running = True
+            self._tasks.spawn(self._run())
+
+    def _is_due(self) -> bool:
+        return self._allocator.is_paused and not self._client.closing
+
+    @gen.coroutine
+    def _run(self) -> Any:
+        """The first recommit comes early, because the offsets' age is unknown. The jitter separates the members."""
+        due_at = clock.now()
+        failures = 0
+        while self._is_due():
+            yield self._tasks.sleep_unless_closing(self._seconds / STEPS * random.uniform(0.5, 1))
+            if clock.now() < due_at or not self._is_due():
+                continue
+            try:
+                if (yield self._refresh()):
+                    due_at = clock.now() + self._seconds / 2
+                    failures = 0
+                    self._log_once.discard(FAILING)
+            except (KielError, KazooException) as error:
+                failures += 1
+                if failures >= WARN_AFTER_FAILURES and self._is_due():
+                    self._log_once.warning(FAILING, self._group, error)
+        self._is_running = False
+
+    @gen.coroutine
+    def _refresh(self) -> Any:
+        """Return False if another client has the lock, or this member can no longer rely on its own."""
+        link = self._allocator.link
+        if not link.has_session:
+            return False
+        session_id = link.session_id
+        coordinator_id = yield self._find_coordinator()
+        lock = PauseLock(link.call, self._allocator.pause.path, self._allocator.consumer_name)
+        try:
+            connection = yield self._client.cluster.connection(coordinator_id, LANE)
+            if (yield lock.attempt()):
+                return False
+            # A partition's owner may be committing. Nobody becomes an owner during the pause.
+            owned = yield self._owned()
+            commits = yield self._fetch(connection)
+            codes: list[int] = []
+            for some in chunks(sorted(commits.keys() - owned), BATCH_SIZE):
+                if session_id != link.session_id or not link.session.is_certain(clock.now()) or self._client.closing:
+                    return False
+                codes += yield self._commit(connection, {tp: commits[tp] for tp in some})
+            self._raise_first(codes)
+            return True
+        except NoNodeError:
+            # The group was resumed.
+            return False
+        finally:
+            self._client.cluster.disconnect(coordinator_id, LANE)
+            yield self._release(lock, session_id)
+
+    @gen.coroutine
+    def _release(self, lock: PauseLock, session_id: int | None) -> Any:
+        """Retry for as long as the session lasts, because the lock blocks every reset and the resume."""
+        link = self._allocator.link
+        while session_id == link.session_id:
+            try:
+                yield lock.release()
+                return
+            except NoAuthError:
+                raise
+            except KazooException:
+                if self._client.closing:
+                    return
+                yield self._tasks.sleep_unless_closing(RELEASE_RETRY_SECONDS)
+
+    @gen.coroutine
+    def _owned(self) -> Any:
+        owned: set[TP] = set()
+        for topic in (yield self._allocator.owners.topics()):
+            owned.update([(topic, number) for number in (yield self._allocator.owners.owned(topic))])
+        return owned
+
+    @gen.coroutine
+    def _find_coordinator(self) -> Any:
+        cluster = self._client.cluster
+        candidates = cluster.in_turn(LANE)
+        if not candidates:
+            raise BrokerConnectionError("any broker", "resolve", "no broker is known")
+        cluster.was_asked(LANE, candidates[0])
+        try:
+            connection = yield cluster.connection(candidates[0], LANE)
+            response = yield connection.send(GroupCoordinatorRequest(coordinator_keys=[self._group]))
+        finally:
+            cluster.disconnect(candidates[0], LANE)
+        found = response.coordinator(self._group)
+        self._raise_first([found.error_code])
+        if found.node_id not in cluster.brokers:
+            yield cluster.heal()
+        return found.node_id
+
+    @gen.coroutine
+    def _fetch(self, connection: Connection) -> Any:
+        """Return {tp: Committed}. Where the broker can list them, that includes the offsets of retry topics."""
+        topics = None
+        if connection.versions[OffsetFetchRequest.key][1] < LISTS_ALL:
+            listed = [(topic, number) for topic, numbers in self._allocator.shared.items() for number in numbers]
+            topics = [
+                OffsetFetchRequestTopic(name=topic, partition_indexes=numbers)
+                for topic, numbers in by_topic(sorted(listed)).items()
+            ]
+        asked = OffsetFetchRequestGroup(group_id=self._group, topics=topics)
+        group = (yield connection.send(OffsetFetchRequest(groups=[asked], require_stable=True))).group(self._group)
+        entries = [(topic.name, each) for topic in group.topics for each in topic.partitions]
+        commits = {
+            (name, each.partition_index): Committed(each.committed_offset, each.committed_leader_epoch, each.metadata)
+            for name, each in entries
+            if each.committed_offset >= 0 and not each.error_code
+        }
+        # Old brokers report the group's error on every partition.
+        self._raise_first([group.error_code] + ([] if commits else [each.error_code for _, each in entries]))
+        return commits
+
+    @gen.coroutine
+    def _commit(self, connection: Connection, commits: dict[TP, Committed]) -> Any:
+        """Return the partitions' error codes."""
+        topics = committed_by_topic(commits, OffsetCommitRequestTopic, OffsetCommitRequestPartition)
+        response = yield connection.send(OffsetCommitRequest(group_id=self._group, topics=topics))
+        return [each.error_code for topic in response.named_topics() for each in topic.partitions]
+
+    def _raise_first(self, codes: list[int]) -> None:
+        for code in codes:
+            if code and code != _UNKNOWN:
+                raise errors.exception(code, about="group %s" % self._group)

@@ -1,0 +1,91 @@
+"""The pause of a ZooKeeper group, as its members see it.
+
+1. ``kiel groups pause`` creates the group's persistent ``paused`` znode, and ``resume`` deletes it.
+2. A member looks for that znode after it has joined, and watches it. While it exists, the member is assigned nothing.
+3. The member then confirms the pause: its own znode gets ``paused``, the zxid that created the ``paused`` znode.
+4. The pause is complete when every member has confirmed it, and no owner znode is left.
+
+Paused members recommit the group's offsets, and Kafka keeps whichever commit arrives last. A recommit and a reset
+therefore hold a PauseLock.
+"""
+
+import uuid
+from collections.abc import Callable
+from typing import Any
+
+from kazoo.exceptions import NodeExistsError, NoNodeError
+from tornado import gen
+
+from kiel import escaping
+lazy from kiel.zookeeper.link import Link
+
+log = escaping.logger(__name__)
+
+# The znode's name under the group's own, and the field in a member's znode
+PAUSED = "paused"
+
+
+class GroupPause:
+    """``id`` identifies the pause that the last ``refresh`` found, and is None without one.
+
+    :param root: the group's znode
+    :param on_change: called when the pause may have begun or ended
+    """
+
+    def __init__(self, link: Link, root: str, group: str, on_change: Callable[[], None]) -> None:
+        self.path = "%s/%s" % (root, PAUSED)
+        self.id: int | None = None
+        self._link = link
+        self._group = group
+        self._on_change = on_change
+
+    @gen.coroutine
+    def refresh(self) -> Any:
+        """Read and watch the znode. Return whether ``id`` has changed."""
+        stat = yield self._link.call("exists", self.path, watch=self._on_change)
+        previous = self.id
+        self.id = None if stat is None else stat.czxid
+        if previous is None and self.id is not None:
+            text = "group %s is paused; this member releases its partitions, and waits for `kiel groups resume %s`"
+            log.warning(text, self._group, self._group)
+        elif previous is not None and self.id is None:
+            log.info("group %s was resumed", self._group)
+        return self.id != previous
+
+
+class PauseLock:
+    """The right to commit for a paused group. Its holder has the only child of the ``paused`` znode.
+
+    ZooKeeper deletes no znode that has children, so the pause also outlasts the holder's commits. Each contender has an
+    ephemeral znode of its own, and never deletes another's.
+
+    :param call: sends a ZooKeeper request, like ``Link.call``
+    :param path: the ``paused`` znode
+    """
+
+    def __init__(self, call: Callable[..., Any], path: str, holder: str) -> None:
+        self._call = call
+        self._parent = path
+        self._name = "%s-%s" % (holder, uuid.uuid4().hex)
+        self._path = "%s/%s" % (path, self._name)
+
+    @gen.coroutine
+    def attempt(self) -> Any:
+        """Return the other contenders' names; with none, the lock is held. Raise NoNodeError if the pause has ended.
+
+        Call ``release`` afterwards, whatever the outcome.
+        """
+        try:
+            yield self._call("create", self._path, ephemeral=True)
+        except NodeExistsError:
+            log.debug("%s remains from an earlier attempt", self._path)
+        names = yield self._call("get_children", self._parent)
+        return sorted(set(names) - {self._name})
+
+    @gen.coroutine
+    def release(self) -> Any:
+        try:
+            yield self._call("delete", self._path)
+        except NoNodeError:
+            # It was never created, or its session has ended.
+            return

@@ -1,0 +1,171 @@
+"""An operator pauses a busy ZooKeeper group, resets it and resumes it, while members start, stop and expire."""
+
+import asyncio
+import contextlib
+import functools
+
+import kiel
+from tests.simulation import situations
+from tests.simulation.checks.pauses import GROUP_PAUSED, HANDLED, REPLAYING, Handled, Replay
+from tests.simulation.cluster import BOOTSTRAP
+from tests.simulation.faults.scope import registered
+from tests.simulation.history import record_id
+from tests.simulation.process import Process
+from tests.simulation.workloads import grouped_members, groups
+from tests.simulation.workloads.groups import GROUP, INPUT
+from tests.simulation.zookeeper_client import simulated_kazoo
+from tests.simulation.zookeeper_server import ZooKeeperServer
+
+TOPICS = (INPUT,)
+# Under other faults, a commit that its sender has given up on can arrive after the reset.
+FAULTS = ("close", "crash", "freeze", "coordinator_move", "leader_move")
+ROUNDS = 2
+RECORDS_PER_ROUND = 5
+# Shorter than any request_timeout_ms
+SLOW_FETCH_SECONDS = 0.3
+
+RESTARTED = situations.declare("a member restarted during a pause")
+EXPIRED = situations.declare("a member's ZooKeeper session expired during a pause")
+RECOMMITTED = situations.declare("a paused member recommitted the group's offsets")
+
+
+async def run(world):
+    server = ZooKeeperServer(world.network)
+    faults = grouped_members.ZooKeeperFaults(world, server)
+    style = world.random("style").choice([_poll, _loop, _process])
+    allocator = world.random("allocator").choice([None, kiel.steady_allocator])
+
+    async def member(name, finished, process):
+        async def handle(number):
+            await asyncio.sleep(process.random.expovariate(20))
+            if not process.has_crashed:
+                world.history.mark(HANDLED, Handled(process.name, number))
+
+        settings = dict(deserializer=record_id, allocator_fn=allocator, rebalance_drain_ms=30000)
+        consumer = await grouped_members.connect(process, TOPICS, offset_refresh_ms=1000, **settings)
+        running = asyncio.ensure_future(style(consumer, handle))
+        waiting = asyncio.ensure_future(finished.wait())
+        await asyncio.wait([waiting, process.stopping, running], return_when=asyncio.FIRST_COMPLETED)
+        waiting.cancel()
+        await consumer.close()
+        await running
+
+    async def operate():
+        # It is not among the processes that faults hit, because the checks need to know what it has done.
+        process = Process(world, "operator")
+        await process.run(asyncio.ensure_future, Operator(process, server).run())
+
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(simulated_kazoo(server, world.network, faults.add_client))
+        stack.enter_context(grouped_members.simulated_member_names(world))
+        stack.callback(server.stop)
+        await groups.run_members(world, operate(), member, lambda: True)
+        await grouped_members.wait_for_kazoo(world, faults.clients)
+
+
+async def _poll(consumer, handle):
+    with contextlib.suppress(kiel.ClosedError):
+        while True:
+            for number in await consumer.consume(INPUT):
+                await handle(number)
+
+
+async def _loop(consumer, handle):
+    await kiel.consume_until_closed(consumer, INPUT, handle)
+
+
+async def _process(consumer, handle):
+    async def handle_record(record):
+        await handle(record.value)
+
+    await consumer.process(handle_record, on_failure="raise")
+
+
+class Operator:
+    def __init__(self, process, server):
+        self._process = process
+        self._world = process.world
+        self._history = process.world.history
+        self._random = process.random
+        self._server = server
+        self._partitions = range(self._world.settings.topics[INPUT])
+        self._records = []
+
+    async def run(self):
+        admin = kiel.Admin(BOOTSTRAP, grouped_members.ZK_HOSTS, **self._world.settings.client)
+        await self._retry(admin.connect)
+        for _ in range(ROUNDS):
+            self._feed()
+            await asyncio.sleep(self._random.choice([0.1, 0.3, 2]) * self._random.random())
+            await self._retry(admin.pause_group, GROUP)
+            with self._history.during(GROUP_PAUSED, GROUP), registered(self._world.cluster.on_request, self._observe):
+                self._feed()
+                await self._disturb()
+                replay = await self._reset(admin)
+                await self._disturb()
+            with self._history.during(REPLAYING, replay):
+                await self._retry(admin.resume_group, GROUP)
+                await self._catch_up()
+        await admin.close()
+
+    async def _retry(self, call, *arguments):
+        while True:
+            try:
+                await call(*arguments)
+            except kiel.KielError as error:
+                self._process.log(f"{call.__name__}() raised {error!r}")
+                await asyncio.sleep(groups.RETRY_SECONDS)
+            else:
+                self._process.log(f"{call.__name__}{arguments!r} returned")
+                return
+
+    def _feed(self):
+        for partition in self._partitions:
+            self._records += self._world.cluster.feed(INPUT, partition, RECORDS_PER_ROUND)
+
+    def _end(self, partition):
+        return self._world.cluster.state.log(INPUT, partition).end
+
+    async def _reset(self, admin):
+        """The new offsets precede the end, so the group's next commits show that it has caught up."""
+        offsets = {partition: self._random.randrange(self._end(partition)) for partition in self._partitions}
+        await self._retry(admin.set_offsets, GROUP, {INPUT: offsets})
+        due = [each for each in self._records if each.offset >= offsets[each.partition]]
+        return Replay(due, [each for each in self._records if each.offset < offsets[each.partition]])
+
+    async def _disturb(self):
+        for _ in range(self._random.randrange(3)):
+            await asyncio.sleep(self._random.expovariate(2))
+            sessions = [each for each in self._server.sessions.values() if each.process is not self._process]
+            running = [each for each in sessions if not (each.process.stopping.done() or each.process.is_frozen)]
+            if not running:
+                continue
+            session = self._random.choice(running)
+            if self._random.random() < 0.5:
+                self._history.reach(RESTARTED)
+                session.process.run(session.process.close, 10000)
+            elif not self._server.owns_below(session.process, f"/kiel/groups/{GROUP}/paused/"):
+                # A real expiry takes longer than the commit that this lock protects.
+                self._history.reach(EXPIRED)
+                self._process.log(f"the session of {session.process.name} expires")
+                self._server.expire(session)
+
+    def _observe(self, channel, call):
+        """Delay the offset fetch of a member's recommit, so that a reset could fit between its fetch and its commit."""
+        if channel.connection.socket.process is self._process:
+            return
+        if call.api == "offset_fetch":
+            channel.connection.responses.hold(self._world.now() + SLOW_FETCH_SECONDS)
+        elif call.api == "offset_commit":
+            self._history.reach(RECOMMITTED)
+
+    async def _catch_up(self):
+        deadline = max(self._world.now(), self._world.faults_end_at) + groups.CATCH_UP_SECONDS
+        is_at_end = functools.partial(_is_at_end, self._world)
+        while not all(map(is_at_end, self._partitions)) and self._world.now() < deadline:
+            await asyncio.sleep(0.2)
+
+
+def _is_at_end(world, partition):
+    state = world.cluster.state
+    return state.group(GROUP, create=False).offsets[INPUT, partition][0] == state.log(INPUT, partition).end
