@@ -16,7 +16,7 @@ from typing import Any
 from kazoo.exceptions import NodeExistsError, NoNodeError
 from tornado import gen
 
-from kiel import escaping
+from kiel import escaping, futures
 lazy from kiel.zookeeper.link import Link
 
 log = escaping.logger(__name__)
@@ -69,7 +69,7 @@ class PauseLock:
         self._name = "%s-%s" % (holder, uuid.uuid4().hex)
         self._path = "%s/%s" % (path, self._name)
 
-    @gen.coroutine
+    @futures.public_coroutine
     def attempt(self) -> Any:
         """Return the other contenders' names; with none, the lock is held. Raise NoNodeError if the pause has ended.
 
@@ -82,7 +82,7 @@ class PauseLock:
         names = yield self._call("get_children", self._parent)
         return sorted(set(names) - {self._name})
 
-    @gen.coroutine
+    @futures.public_coroutine
     def release(self) -> Any:
         try:
             yield self._call("delete", self._path)

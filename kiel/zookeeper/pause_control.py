@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from kazoo.exceptions import NodeExistsError, NoNodeError, NotEmptyError
-from tornado import gen
 
+from kiel import futures
 from kiel.zookeeper.group_inspector import GroupInspector
 from kiel.zookeeper.group_pause import PAUSED, PauseLock
 from kiel.zookeeper.validation import check_name
@@ -24,11 +24,11 @@ class PauseControl(GroupInspector):
     def location(self, group: str) -> str:
         return "ZooKeeper at %s has no znode %s/%s" % (self._hosts, self._root, group)
 
-    @gen.coroutine
+    @futures.public_coroutine
     def has_group(self, group: str) -> Any:
         return (yield self._stat(group)) is not None
 
-    @gen.coroutine
+    @futures.public_coroutine
     def pause(self, group: str) -> Any:
         """Create the ``paused`` znode with the group's ACL, because the members create their locks under it."""
         acl, _ = yield self._request("get_acls", "%s/%s" % (self._root, group))
@@ -39,7 +39,7 @@ class PauseControl(GroupInspector):
             # A repeated call waits for the same pause.
             return
 
-    @gen.coroutine
+    @futures.public_coroutine
     def resume(self, group: str) -> Any:
         """Delete the ``paused`` znode. Return the names of the locks that prevent this, or None once it is gone."""
         path = self._pause_path(group)
@@ -54,7 +54,7 @@ class PauseControl(GroupInspector):
     def lock(self, group: str) -> PauseLock:
         return PauseLock(self._request, self._pause_path(group), "admin")
 
-    @gen.coroutine
+    @futures.public_coroutine
     def replace_saved_offsets(self, group: str, saved: Mapping[TP, bytes]) -> Any:
         """Overwrite those of these partitions' ``saved-offsets`` znodes that exist."""
         parent = "%s/%s/saved-offsets" % (self._root, group)

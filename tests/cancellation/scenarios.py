@@ -534,6 +534,23 @@ async def administer(trial, call):
     await other
 
 
+@scenario(["Admin"], ["pause_group", "resume_group"], servers=("kafka", "zookeeper"))
+async def reset_during_pause(trial):
+    """An interrupted reset leaves no lock that would keep the group from resuming."""
+    kazoo = trial.servers["kazoo"]
+    root = "%s/kiel/groups/%s" % (trial.chroot, TOPIC)
+    kazoo.ensure_path(root)
+    admin = await trial.connected()
+
+    async def operate():
+        await admin.pause_group(TOPIC)
+        await admin.set_offsets(TOPIC, {TOPIC: {0: 0}})
+        await admin.resume_group(TOPIC)
+
+    await trial.interrupt(admin, operate)
+    await until(lambda: not getattr(kazoo.exists(root + "/paused"), "numChildren", 0))
+
+
 # -- PartitionAllocator
 
 

@@ -81,7 +81,8 @@ def test_group_commands_list_show_lag_reset_and_delete(run, kafka, tmp_path):
     assert status == 0 and "skipping topics without committed offsets: cli-unread" in err
     lag = json.loads(run("groups lag cli-g --json")[1])
     assert lag["cli-g"]["cli-groups"]["0"].pop("age_ms") > 0
-    assert lag == {"cli-g": {"cli-groups": {"0": {"committed": 1, "end": 2, "lag": 1, "owner": None, "host": None}}}}
+    partition = {"committed": 1, "end": 2, "lag": 1, "owner": None, "host": None, "is_paused": False}
+    assert lag == {"cli-g": {"cli-groups": {"0": partition}}}
     assert "--to POSITION" in run("groups reset cli-g")[2]
     assert "--to must be" in run("groups reset cli-g --to sometime")[2]
     assert run("groups delete cli-g --yes")[:2] == (0, "cli-g: deleted\n")

@@ -1,4 +1,4 @@
-"""The checks of ``kiel groups pause`` reject a record during the pause, and any replay but that of the reset's range."""
+"""The checks of ``kiel groups pause`` reject a record during the pause, and any replay but the range of the reset."""
 
 import pytest
 

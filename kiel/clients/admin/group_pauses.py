@@ -155,7 +155,6 @@ class GroupPauseAdmin(GroupAdmin):
     async def _acquire(self, lock: PauseLock, group: str, deadline: float) -> bool:
         """Return False if the pause has ended."""
         try:
-            # An attempt that continued after a timeout could create its znode after the release.
             while others := await lock.attempt():
                 await lock.release()
                 if not await self._poll_again(deadline):

@@ -12,7 +12,7 @@ from typing import Any
 from kazoo.exceptions import KazooException, NoAuthError, NoNodeError
 from tornado import gen
 
-from kiel import clock, escaping
+from kiel import clock, escaping, futures
 from kiel.coordination.offsets.commits import Committed
 from kiel.coordination.offsets.offset_recommit import STEPS
 from kiel.coordination.partition_lists import chunks
@@ -65,6 +65,7 @@ class PausedOffsets:
         self._group = allocator.group_name
         self._seconds = seconds
         self._is_running = False
+        self._refreshing = futures.resolved(None)
         self._log_once = LogOnce(log)
 
     def follow(self) -> None:
@@ -72,6 +73,16 @@ class PausedOffsets:
         if self._is_due() and not self._is_running:
             self._is_running = True
             self._tasks.spawn(self._run())
+
+    @gen.coroutine
+    def drain(self, seconds: float) -> Any:
+        """Wait for a recommit in flight. The end of the session releases its lock, and it could then undo a reset."""
+        if self._refreshing.done():
+            return
+        try:
+            yield futures.within(seconds, futures.ended([self._refreshing]))
+        except gen.TimeoutError:
+            log.info("group %s: timed out waiting for a recommit of the paused group's offsets", self._group)
 
     def _is_due(self) -> bool:
         return self._allocator.is_paused and not self._client.closing
@@ -86,7 +97,8 @@ class PausedOffsets:
             if clock.now() < due_at or not self._is_due():
                 continue
             try:
-                if (yield self._refresh()):
+                self._refreshing = self._refresh()
+                if (yield self._refreshing):
                     due_at = clock.now() + self._seconds / 2
                     failures = 0
                     self._log_once.discard(FAILING)

@@ -12,10 +12,10 @@ from typing import Any
 from tornado import gen, locks
 
 from kiel import clock, escaping
-from kiel.coordination.offsets.paused_offsets import PausedOffsets
 lazy from kiel.background_tasks import BackgroundTasks
 lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.consumer_interface import Consumer
+lazy from kiel.coordination.offsets.paused_offsets import PausedOffsets
 lazy from kiel.type_aliases import TP
 lazy from kiel.zookeeper.allocator import PartitionAllocator
 

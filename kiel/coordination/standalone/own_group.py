@@ -28,6 +28,7 @@ class OwnGroupAssignment(StandaloneAssignment):
             self._handover = AllocatorHandover(
                 allocator, self._consumer, self._tasks, self.assignment, self._follow_if_started
             )
+            self.assignment.overrides.is_group_paused = lambda: allocator.is_paused
         return self._handover.readable(topic, listed)
 
     def _follow_if_started(self, topic: str) -> None:

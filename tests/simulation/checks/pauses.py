@@ -11,6 +11,8 @@ GROUP_PAUSED = "group paused"
 REPLAYING = "replaying after a reset"
 # A kind of Condition, whose subject is a Handled
 HANDLED = "record handled"
+# A kind of Condition, whose subject is a process: the coordinator got its commit after it had closed the connection
+ABANDONED_COMMIT = "abandoned commit received"
 
 # The Records that the group must handle, and those before the new offsets
 Replay = collections.namedtuple("Replay", "due passed")
@@ -40,8 +42,15 @@ def paused_group_handles_nothing(history):
 
 
 def reset_replays_exactly_its_range(history):
-    """Faults during the pause are not exempt. A later one may repeat a record of the range, as it may any other."""
+    """A fault after the pause may repeat a record of the range, as it may any other.
+
+    During the pause, only the last commit of a process that has crashed or had no time to close is exempt.
+    Manual: "Kafka cannot reject a commit that is already in flight".
+    """
     for pause, period in zip(_periods(history, GROUP_PAUSED), _periods(history, REPLAYING)):
+        senders = history.subjects(ABANDONED_COMMIT, pause.start, period.end)
+        if set(senders).intersection(history.subjects(DISTURBED, -math.inf, period.end)):
+            continue
         yield APPLIED
         replay = period.subject
         counts = collections.Counter(each.subject.record_id for each in _handled(history, period.start, period.end, ()))

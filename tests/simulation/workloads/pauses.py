@@ -6,7 +6,7 @@ import functools
 
 import kiel
 from tests.simulation import situations
-from tests.simulation.checks.pauses import GROUP_PAUSED, HANDLED, REPLAYING, Handled, Replay
+from tests.simulation.checks.pauses import ABANDONED_COMMIT, GROUP_PAUSED, HANDLED, REPLAYING, Handled, Replay
 from tests.simulation.cluster import BOOTSTRAP
 from tests.simulation.faults.scope import registered
 from tests.simulation.history import record_id
@@ -58,9 +58,15 @@ async def run(world):
     with contextlib.ExitStack() as stack:
         stack.enter_context(simulated_kazoo(server, world.network, faults.add_client))
         stack.enter_context(grouped_members.simulated_member_names(world))
+        stack.enter_context(registered(world.cluster.on_request, functools.partial(_note_abandoned_commit, world)))
         stack.callback(server.stop)
         await groups.run_members(world, operate(), member, lambda: True)
         await grouped_members.wait_for_kazoo(world, faults.clients)
+
+
+def _note_abandoned_commit(world, channel, call):
+    if call.api == "offset_commit" and not channel.connection.is_open:
+        world.history.mark(ABANDONED_COMMIT, channel.connection.socket.process.name)
 
 
 async def _poll(consumer, handle):
@@ -90,6 +96,7 @@ class Operator:
         self._server = server
         self._partitions = range(self._world.settings.topics[INPUT])
         self._records = []
+        self._fetched = None
 
     async def run(self):
         admin = kiel.Admin(BOOTSTRAP, grouped_members.ZK_HOSTS, **self._world.settings.client)
@@ -129,6 +136,9 @@ class Operator:
     async def _reset(self, admin):
         """The new offsets precede the end, so the group's next commits show that it has caught up."""
         offsets = {partition: self._random.randrange(self._end(partition)) for partition in self._partitions}
+        # Most resets begin during a recommit.
+        self._fetched = asyncio.get_running_loop().create_future()
+        await asyncio.wait([self._fetched], timeout=self._random.choice([0, 1, 1, 1]))
         await self._retry(admin.set_offsets, GROUP, {INPUT: offsets})
         due = [each for each in self._records if each.offset >= offsets[each.partition]]
         return Replay(due, [each for each in self._records if each.offset < offsets[each.partition]])
@@ -156,6 +166,8 @@ class Operator:
             return
         if call.api == "offset_fetch":
             channel.connection.responses.hold(self._world.now() + SLOW_FETCH_SECONDS)
+            if self._fetched is not None and not self._fetched.done():
+                self._fetched.set_result(None)
         elif call.api == "offset_commit":
             self._history.reach(RECOMMITTED)
 
