@@ -143,6 +143,7 @@ class PartitionAllocator(object):
         self._shared_set = SharedSet(self.link, self._root + "/partitions", self._look_again, self._create_parents)
         self.offset_store = OffsetStore(self.link, self._root + "/saved-offsets", self._create_parents)
         self.pause = GroupPause(self.link, self._root, self.group_name, self._look_again)
+        self.is_paused = False  # from the news of a pause until the first assignment after it
         self._creator_pid = os.getpid()
         self._set_identity()
         self._seeds = set()  # the partitions that this member adds to a new partition list
@@ -298,11 +299,6 @@ class PartitionAllocator(object):
         for topic, number in sorted(tps if self.link.session.state != "silent" else ()):
             found.setdefault(topic, []).append(number)
         return found
-
-    @property
-    def is_paused(self):
-        """Whether the group is paused. This member may still be handing over its partitions."""
-        return self.pause.id is not None
 
     @gen.coroutine
     def take(self, places):
@@ -614,6 +610,7 @@ class PartitionAllocator(object):
             yield self._assignment.compute(self.allocator_fn, members, self._shared_set.tps)
         except AllocationError as failure:
             error = failure
+        self.is_paused = self.pause.id is not None
         # The computation yields to the event loop, and start() must not return before it has ended.
         if self.consumer_name in members:
             self._fire("joined")
@@ -625,9 +622,11 @@ class PartitionAllocator(object):
 
     def _follow_pause(self):
         """A pause does not wait for the assignment, whose allocator may fail. The next join confirms it."""
-        self.places = frozenset()
         self._look_again()
-        self._on_rebalance()
+        if self.pause.id is not None:
+            self.is_paused = True
+            self.places = frozenset()
+            self._on_rebalance()
 
     @gen.coroutine
     def _apply_assignment(self, session_id):
