@@ -23,6 +23,8 @@ EXAMPLES = (
     "groups list --state empty",
     "groups describe billing",
     "groups lag billing --watch",
+    "groups pause billing --zookeeper localhost:2181",
+    "groups resume billing --zookeeper localhost:2181",
     "groups reset billing --to 2h --dry-run",
     "groups reset billing --offsets orders:0=1200,1=1180",
     "groups skip billing orders:2=1200",

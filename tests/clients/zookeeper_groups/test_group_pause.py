@@ -200,6 +200,7 @@ async def test_subclass_with_its_own_allocator_pauses_and_refreshes_its_offsets(
             running = asyncio.ensure_future(run())
             await until(lambda: values == [0, 1, 2])
             await admin.pause_group("g")
+            assert (member.health()["state"], paused_gauge(member)) == ("paused", 1)
             # A recommit creates and deletes its lock.
             await until(lambda: group.znodes.exists(ROOT + "/paused").cversion >= 2)
             assert await admin.set_offsets("g", {"t": {0: 2}}) == {"t": {0: (3, member.name)}}
