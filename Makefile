@@ -1,5 +1,5 @@
 # Every target requires Python 3.15 (PYTHON=...).
-# Real Kafka requires Java 25 and Maven. docs/contributing.rst lists the targets and the other programs that tests use.
+# Real Kafka requires Java 25 and Maven. CONTRIBUTING.md lists the targets and the other programs that tests use.
 PYTHON ?= python3
 VENV := .venv
 TOOLS := .tools

@@ -16,6 +16,5 @@ html_css_files = ["manual.css"]
 highlight_language = "none"  # blocks without a language are commands or output
 html_search_scorer = os.path.join(EXTENSIONS, "search_scorer.js")
 smartquotes = False  # quoted values and messages must survive copying
-myst_heading_anchors = 2  # the changelog links to its own headings
 exclude_patterns = ["_build"]
 toc_object_entries_show_parents = "hide"  # "process()" fits the sidebar; "ManagedConsumer.process()" does not

@@ -1,4 +1,4 @@
-"""kiel's dependencies on the internals of asyncio, Tornado and OpenTelemetry, as listed in docs/design.rst.
+"""kiel's dependencies on the internals of asyncio, Tornado and OpenTelemetry, as listed in DESIGN.md.
 
 Each is checked against the installed library. Its fallback is checked with the dependency removed.
 """

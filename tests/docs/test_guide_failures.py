@@ -1,4 +1,4 @@
-"""The shop of docs/tornado.rst with bad records, failing handlers and an outage."""
+"""The shop of docs/tutorial.rst with bad records, failing handlers and an outage."""
 
 import contextlib
 import json

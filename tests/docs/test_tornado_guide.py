@@ -1,4 +1,4 @@
-"""Runs the shop, the code of docs/tornado.rst and the README's Tornado application."""
+"""Runs the shop, the listings that use it, and the README's Tornado application."""
 
 import collections
 import contextlib
@@ -20,8 +20,7 @@ from tests.support.kafka import free_ports
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 
-LISTINGS = blocks.python("docs/tornado.rst") + [blocks.containing("docs/existing_application.rst", "def run(main)")]
-FILES = dict(shop_example.FILES, **{"guide.py": "\n".join(LISTINGS)})
+FILES = dict(shop_example.FILES, **{"guide.py": blocks.containing("docs/shutdown.rst", "def run(main)")})
 
 pytestmark = [pytest.mark.slow, pytest.mark.embedded, pytest.mark.real_time]
 
@@ -66,7 +65,7 @@ def program(files):
 @on_loop(90)
 def test_readme_application_bills_an_order_and_exits_on_ctrl_c(program):
     (port,) = free_ports(1)
-    (code,) = [block for block in blocks.python("README.md") if "def bill_orders" in block]
+    code = blocks.containing("README.md", "def bill(")
     code = code.replace("listen(8888)", 'listen(%d, "127.0.0.1")' % port)
     program.start([sys.executable, "-u", "-c", code])
     yield until(lambda: is_listening(port) or not program.running)
@@ -227,7 +226,8 @@ def test_invoice_wakes_only_its_own_polls_and_outlasts_a_disconnect():
 
 @on_loop(90)
 def test_loop_continues_after_the_first_batch(kiel_cluster):
-    names = blocks.namespace("docs/tornado.rst")
+    names = {}
+    exec(blocks.containing("docs/consuming.rst", "def show_all"), names)
     kiel_cluster.produce("orders", 1)
     consumer = kiel.ManagedConsumer(kiel_cluster.brokers, "billing", ["orders"], auto_offset_reset="earliest")
     yield consumer.connect()

@@ -1,4 +1,4 @@
-"""The table of reset policies in docs/consumer_reference.rst, as the values that a consumer then receives.
+"""The table of reset policies in docs/consuming.rst, as the values that a consumer then receives.
 
 A consumer has read the first READ records of a partition, whose values are their offsets. Then one of these happens:
 

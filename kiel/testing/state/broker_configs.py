@@ -143,7 +143,7 @@ def _validate(overrides: Mapping[str, str | None]) -> dict[str, str]:
     unsupported = [_with_suggestion(name) for name in sorted(set(overrides) - set(BROKER))]
     if unsupported:
         text = "EmbeddedCluster does not support these broker configs: %s. Remove them; the supported ones are in "
-        raise ApiError(codes.INVALID_CONFIG, text % ", ".join(unsupported) + "docs/testing_reference.rst.")
+        raise ApiError(codes.INVALID_CONFIG, text % ", ".join(unsupported) + "docs/api_testing.rst.")
     return configs.validate(overrides, BROKER, "broker")
 
 

@@ -1,4 +1,4 @@
-"""Records fail only for a documented reason, and finish in time: docs/producer_reference.rst."""
+"""Records fail only for a documented reason, and finish in time: docs/producing.rst."""
 
 import math
 

@@ -1,4 +1,4 @@
-"""FencedError has one of the causes in docs/transactions.rst and docs/transaction_reference.rst."""
+"""FencedError has one of the causes in docs/transactions.rst."""
 
 import math
 

@@ -1,4 +1,4 @@
-"""Share session requests follow the rules under "Share groups" in docs/invariants.rst."""
+"""Share session requests follow the rules under "Share groups" in DESIGN.md."""
 
 import collections
 

@@ -1,4 +1,4 @@
-"""Once a consumer group is ready for a topic, "latest" skips nothing: docs/start_positions.rst."""
+"""Once a consumer group is ready for a topic, "latest" skips nothing: docs/offsets.rst."""
 
 import collections
 import math

@@ -1,4 +1,4 @@
-"""Changing a subscription stops, keeps and starts the right topics: docs/subscriptions.rst."""
+"""Changing a subscription stops, keeps and starts the right topics: docs/groups.rst."""
 
 import collections
 

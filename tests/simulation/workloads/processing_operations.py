@@ -1,4 +1,4 @@
-"""What operators, callbacks and unusual input do to a service that runs process(): docs/processing_reference.rst."""
+"""What operators, callbacks and unusual input do to a service that runs process(): docs/processing.rst."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""What unusual logs, deserializers and broker configs do to a share group: docs/share_group_reference.rst."""
+"""What unusual logs, deserializers and broker configs do to a share group: docs/share_groups.rst."""
 
 import asyncio
 import contextlib

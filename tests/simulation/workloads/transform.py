@@ -29,7 +29,7 @@ FAVOURED_FAULTS += ("lost_requests", "coordinator_error", "rival_producer", "riv
 # A filter drops runs of this many records, so that some transactions commit offsets without output.
 FILTERED_RUN = 4
 
-# The ways in docs/transactions.rst and docs/transaction_reference.rst to add input to a transaction
+# The ways in docs/transactions.rst to add input to a transaction
 INSIDE = "consumes inside the transaction"
 BEFORE = "consumes before the transaction"
 SEND_OFFSETS = "calls send_offsets() at the start and at the end"
