@@ -3,11 +3,9 @@
 import re
 from collections.abc import Collection, Iterable
 
-from kiel import escaping, settings
+from kiel import settings
 from kiel.coordination.offsets.stranded_retry_warning import DELAY
 from kiel.exc import ConfigurationError
-
-log = escaping.logger(__name__)
 
 # The delay of the retry topic for replayed records
 REPLAY_DELAY = 0
@@ -37,9 +35,9 @@ def check_template(setting: str, template: str | None, has_delay: bool) -> str |
         raise ConfigurationError("%s cannot contain {delay}; use {group} and {topic}" % setting)
     name = str(template)
     if name != template:
-        # kiel 0.10 stored records under this name, and its members may still be running.
-        text = "%s is an Enum member, so the topic is named %s; to use %r, drain that topic and pass .value"
-        log.warning(text, setting, name, settings.plain_string(template))
+        text = "%s is an Enum member, for which earlier releases used the topic %s. Pass %r to keep that topic, "
+        text += "or drain it and pass .value"
+        raise ConfigurationError(text % (setting, name, name))
     return name
 
 

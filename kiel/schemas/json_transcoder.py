@@ -64,9 +64,7 @@ class JsonTranscoder(RegistryFormat[bytes]):
         if not _is_avro(schema):
             return _json_schema_writer(schema, self._validate)
         root = AvroSchema(schema).root
-        writers = {
-            key: value_checks.payload_writer(root, checks(), self._legacy_bytes) for key, checks in _CHECKS.items()
-        }
+        writers = {key: value_checks.payload_writer(root, checks()) for key, checks in _CHECKS.items()}
 
         def write_text(text: bytes) -> bytes:
             write = writers[getattr(text, "origin", JSON)]

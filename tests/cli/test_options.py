@@ -187,13 +187,5 @@ def test_missing_username_names_the_source_of_the_mechanism(resolve_options, ini
     assert options.error_text(raised.value, args) == f"sasl-mechanism in {ini} is PLAIN, which requires --username"
 
 
-@pytest.mark.parametrize(
-    "arguments", [["--broker-version", "0.9", "groups", "lag", "billing"], ["consume", "t", "--broker-version=0.9"]]
-)
-def test_broker_version_flag_is_refused_with_the_upgrade_step(kiel_cli, arguments):
-    status, _, err = kiel_cli(None, *arguments)
-    assert status == 2 and "--broker-version no longer exists; remove it: kiel detects" in err
-
-
 def test_config_file_with_a_broker_version_still_opens(resolve_options):
     assert resolve_options("[DEFAULT]\nbrokers = a\nbroker-version = 0.9\n", "").brokers == "a"

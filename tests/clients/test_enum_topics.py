@@ -52,9 +52,10 @@ async def test_process_creates_only_the_failure_topics_of_the_value(kiel_cluster
     logbook.expect("ZeroDivisionError")
 
 
-def test_name_template_keeps_the_topic_that_may_hold_records(logbook):
-    assert check_template("dead_letter_topic", Names.DEAD, False) == "Names.DEAD"
-    logbook.expect("pass .value")
+def test_name_template_is_refused_with_the_topic_that_may_hold_records():
+    with pytest.raises(kiel.ConfigurationError, match="Pass 'Names.DEAD' to keep that topic"):
+        check_template("dead_letter_topic", Names.DEAD, False)
+    assert check_template("dead_letter_topic", "Names.DEAD", False) == "Names.DEAD"
 
 
 @pytest.mark.real_time

@@ -4,29 +4,10 @@ import pytest
 from kiel import ManagedConsumer
 from kiel.exc import AuthorizationError, ClosedError, ConfigurationError, DeadlineError, NoOffsetsError, UsageError
 from tests.support.clients import member_of
-from tests.support.group_scripts import code, committed, scripted_group
+from tests.support.group_scripts import code, scripted_group
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, Never
 from tests.support.waiting import failure, until
-
-
-@on_loop()
-def test_topics_to_commit():
-    with scripted_group(brokers=1) as cluster:
-        consumer = yield member_of(cluster, autocommit=False)
-        values = []
-        while len(values) < 5:
-            assert consumer.topics_to_commit == set() or values
-            values += yield consumer.consume("t")
-        consumer.acknowledge()
-        assert consumer.topics_to_commit == {"t"}
-        yield consumer.commit_offsets()
-        assert consumer.topics_to_commit == set() and committed(cluster) == {0: 3, 1: 2}
-        yield consumer.close()
-
-
-def test_topics_to_commit_before_it_is_connected():
-    assert ManagedConsumer("localhost", "g", ["t"]).topics_to_commit == set()
 
 
 def test_check_topic():

@@ -213,7 +213,7 @@ def test_doctor_recognizes_an_old_broker():
     assert document["ok"] and "Kafka 0.9" in text
 
 
-@pytest.mark.parametrize("name", ["broker_version", "api_version"])
-def test_version_setting_is_refused_with_the_upgrade_step(name):
+@pytest.mark.parametrize("name", ["broker_version_fallback", "api_version"])
+def test_version_setting_of_another_client_is_refused_with_advice(name):
     with pytest.raises(kiel.ConfigurationError, match="no setting %s; remove it: kiel detects" % name):
         kiel.GroupedConsumer("127.0.0.1:1", "g", "127.0.0.1:1", **{name: "0.9"})

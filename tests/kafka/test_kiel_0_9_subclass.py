@@ -2,14 +2,13 @@
 
 import collections
 import itertools
-import logging
 import uuid
 
 import pytest
 from tornado import gen
 
-from kiel import clients, constants, exc
-from kiel.protocol import coordinator, errors
+from kiel import clients, exc
+from kiel.protocol import coordinator
 from tests.support.admin import coordinator_of
 from tests.support.clients import connected
 from tests.support.loop import on_loop
@@ -18,8 +17,6 @@ from tests.support.waiting import until
 from tests.support.zookeeper import LONG_SESSION_MS
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("broker_outage")]
-
-log = logging.getLogger(__name__)
 
 
 class OriginalConsumer(clients.GroupedConsumer):
@@ -59,16 +56,6 @@ class OriginalConsumer(clients.GroupedConsumer):
         self.calls["commit"] += 1
         yield super().commit_offsets(metadata)
 
-    def handle_offset_fetch_response(self, response):
-        codes = [partition.error_code for topic in response.topics for partition in topic.partitions]
-        return any(code == errors.offsets_load_in_progress or code in errors.retriable for code in codes)
-
-    def handle_offset_commit_response(self, response):
-        codes = {partition.error_code for topic in response.topics for partition in topic.partitions}
-        for code in codes - {errors.no_error}:
-            log.info("commit failed: %s", constants.ERROR_CODES[code])
-        return bool(codes & errors.retriable), errors.offset_metadata_too_large in codes
-
 
 @on_loop(timeout=110)
 def test_subclass_survives_a_rebalance_and_a_coordinator_move(kafka_cluster, zookeeper, logbook):
@@ -89,7 +76,7 @@ def test_subclass_survives_a_rebalance_and_a_coordinator_move(kafka_cluster, zoo
             zk_session_timeout_ms=LONG_SESSION_MS,
             max_wait_time=300,
         )
-        apps.append(App((yield connected(consumer)), topic, start=clients.SingleConsumer.BEGINNING))
+        apps.append(App((yield connected(consumer)), topic))
 
     def committed_offsets():
         assert not any(app.ended.done() for app in apps), [app.ended.result() for app in apps if app.ended.done()]
@@ -119,5 +106,4 @@ def test_subclass_survives_a_rebalance_and_a_coordinator_move(kafka_cluster, zoo
         yield [app.stop() for app in apps] + [producer.close()]
     assert sorted(value for app in apps for value in app.values) == list(range(120))
     assert apps[1].consumer.calls["restart"]
-    assert len(logbook.expect("`start` is ignored")) == 2
     logbook.allow("check_topic() failed")

@@ -129,11 +129,17 @@ async def test_out_of_range_date_is_rejected_instead_of_read_as_seconds(registry
 
 @pytest.mark.parametrize("legacy_bytes, payload", [(False, b"\2\x26"), (True, b"\4\2\x26")])
 @async_test
-async def test_top_level_decimal_has_length_prefix_only_with_legacy_bytes(registry, legacy_bytes, payload):
+async def test_top_level_decimal_is_read_with_a_length_prefix_only_with_legacy_bytes(registry, legacy_bytes, payload):
     serde = Avro(registry, MONEY, legacy_bytes=legacy_bytes)
-    assert await encode(serde, decimal.Decimal("5.5")) == framed(1, payload)
+    assert await encode(Avro(registry, MONEY), decimal.Decimal("5.5")) == framed(1, b"\2\x26")
     assert await decode(serde, framed(1, payload)) == decimal.Decimal("5.50")
     assert await encode(Avro(registry, "bytes", legacy_bytes=legacy_bytes), b"raw") == framed(2, b"raw")
+
+
+@async_test
+async def test_legacy_bytes_refuses_to_write_a_value_that_it_would_misread(registry):
+    with pytest.raises(kiel.KielError, match="legacy_bytes only reads"):
+        await encode(Avro(registry, MONEY, legacy_bytes=True), decimal.Decimal("5.5"))
 
 
 @pytest.mark.parametrize(

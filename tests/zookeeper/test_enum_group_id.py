@@ -1,4 +1,4 @@
-"""A (str, Enum) group id keeps the znode that kiel 0.10 gave it."""
+"""A (str, Enum) group id formats as its name, under which earlier releases stored the group's znodes."""
 
 import enum
 
@@ -11,9 +11,11 @@ class Groups(str, enum.Enum):
     BILLING = "billing"
 
 
-@pytest.mark.parametrize("group, znode", [(Groups.BILLING, "Groups.BILLING"), (Groups.BILLING.value, "billing")])
-def test_only_an_enum_group_id_has_another_znode_and_a_warning(logbook, group, znode):
-    consumer = kiel.GroupedConsumer("127.0.0.1:1", group, "127.0.0.1:1")
-    assert consumer.allocator._root == "/kiel/groups/" + znode
-    if znode != "billing":
-        logbook.expect("Stop all members of the group, then pass Groups.BILLING.value")
+def test_enum_group_id_is_refused_with_its_stored_znode():
+    with pytest.raises(kiel.ConfigurationError, match="znode Groups.BILLING. Stop all members.*Groups.BILLING.value"):
+        kiel.GroupedConsumer("127.0.0.1:1", Groups.BILLING, "127.0.0.1:1")
+
+
+@pytest.mark.parametrize("group", [Groups.BILLING.value, enum.StrEnum("Groups", ["BILLING"]).BILLING])
+def test_group_id_that_formats_as_its_value_is_accepted(group):
+    assert kiel.GroupedConsumer("127.0.0.1:1", group, "127.0.0.1:1").allocator._root == "/kiel/groups/billing"

@@ -2,12 +2,13 @@
 
 import json
 from collections.abc import Mapping
-from typing import Any, overload
+from typing import Any, NoReturn, overload
 
 from kiel import settings
+from kiel.exc import ConfigurationError
 from kiel.schemas import json_comments
 from kiel.schemas.avro import reading, value_checks
-from kiel.schemas.avro.schema import PRIMITIVES, AvroSchema, codec, defined_name
+from kiel.schemas.avro.schema import PRIMITIVES, AvroSchema, codec, defined_name, has_legacy_form
 from kiel.schemas.base_format import Read, References, Register, RegistryFormat, Strategy, Write, json_source
 from kiel.schemas.model_adapters import ModelAdapter
 from kiel.schemas.registry import Registry, ResolvedSchema
@@ -24,8 +25,8 @@ class Avro[T](RegistryFormat[T]):
         subject's latest version
     :param subject: the subject name strategy: "topic", "record" or "topic-record"
     :param references: {name: (subject, version)} of the registered schemas that `schema` uses
-    :param legacy_bytes: read and write a top-level decimal, or other bytes with a logical type, with the length prefix
-        that kiel 0.10 may have written. Other clients cannot read that form
+    :param legacy_bytes: read a top-level decimal, or other bytes with a logical type, with the length prefix that
+        kiel 0.10 may have written. Such a format refuses to write these values, because one topic cannot mix both forms
     :param ignore_rules: write clear text and deliver ciphertext despite an encryption rule, and warn about no rule
     """
 
@@ -96,8 +97,15 @@ class Avro[T](RegistryFormat[T]):
         return defined_name(schema) if type(schema) is dict and "name" in schema else None
 
     def _compile_writer(self, schema: ResolvedSchema) -> Write:
-        return value_checks.compile_writer(AvroSchema(schema), self._model, self._legacy_bytes)
+        parsed = AvroSchema(schema)
+        if self._legacy_bytes and has_legacy_form(parsed.root):
+            return _refuse_legacy_form
+        return value_checks.compile_writer(parsed, self._model)
 
     def _compile_reader(self, writer: ResolvedSchema, reader: ResolvedSchema | None = None) -> Read:
         wanted = AvroSchema(reader) if reader else None
         return reading.compile_reader(AvroSchema(writer), wanted, self._model, self._legacy_bytes)
+
+
+def _refuse_legacy_form(value: object) -> NoReturn:
+    raise ConfigurationError("legacy_bytes only reads the old form; produce to a new topic, without legacy_bytes")

@@ -140,6 +140,6 @@ def parse_wrapped(schema: Any) -> Any:
     return codec().parse_schema({"type": "record", "name": "top", "fields": [{"name": "value", "type": schema}]})
 
 
-def has_no_length(root: AvroType, legacy_bytes: bool) -> bool:
-    """Whether the payload is the bare value. Confluent's format omits the length of top-level bytes."""
-    return root.kind == "bytes" and not (legacy_bytes and "logicalType" in root.definition)
+def has_legacy_form(root: AvroType) -> bool:
+    """Whether kiel 0.10 may have written a length prefix. Confluent's format omits that of top-level bytes."""
+    return root.kind == "bytes" and "logicalType" in root.definition

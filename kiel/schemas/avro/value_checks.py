@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from kiel.schemas.avro import unions
-from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, has_no_length, parse_wrapped
+from kiel.schemas.avro.schema import AvroSchema, AvroType, NamedRecord, codec, parse_wrapped
 from kiel.schemas.avro.unions import INVALID, Branch, Check, Fit, Option, UnionBranches, unexpected
 from kiel.schemas.base_format import Write
 from kiel.schemas.model_adapters import FieldError, ModelAdapter, check_leaves, inside
@@ -32,8 +32,8 @@ _MISSING = object()
 _NAMED_VALUES = NamedRecord, *unions.NAMED_SCALARS.values()
 
 
-def compile_writer(schema: AvroSchema, model: ModelAdapter | None = None, legacy_bytes: bool = False) -> Write:
-    write = payload_writer(schema.root, ValueChecks(model), legacy_bytes)
+def compile_writer(schema: AvroSchema, model: ModelAdapter | None = None) -> Write:
+    write = payload_writer(schema.root, ValueChecks(model))
     if model is None:
         return write
     # In a union of models, the class that is named after the record is the only one for it.
@@ -53,8 +53,9 @@ def compile_writer(schema: AvroSchema, model: ModelAdapter | None = None, legacy
     return write_instance
 
 
-def payload_writer(root: AvroType, checks: ValueChecks, legacy_bytes: bool) -> Callable[..., bytes]:
-    return checks.field(root) if has_no_length(root, legacy_bytes) else type_writer(root, checks)
+def payload_writer(root: AvroType, checks: ValueChecks) -> Callable[..., bytes]:
+    """Confluent's format omits the length of top-level bytes."""
+    return checks.field(root) if root.kind == "bytes" else type_writer(root, checks)
 
 
 def type_writer(root: AvroType, checks: ValueChecks) -> Callable[..., bytes]:

@@ -64,7 +64,7 @@ def test_unknown_partition_does_not_delay_commits_of_other_partitions():
         for number in range(4, 8):
             append(cluster, 0, 10 + number)
             yield until(lambda: committed(cluster) == {0: number}, 1)
-        assert app.consumer.topics_to_commit == {"t"} and app.told == []
+        assert app.consumer.committable_offsets["t"][1] == 2 and app.told == []
         cluster.brokers[0].on("offset_commit", None)
         yield app.stop()
         assert committed(cluster) == {0: 7, 1: 2}

@@ -107,8 +107,6 @@ async def test_changing_a_copy_raises(cluster):
                 change()
         with pytest.raises(kiel.UsageError, match="synced_offsets would have no effect"):
             consumer.synced_offsets.clear()
-        with pytest.raises(AttributeError):
-            consumer.topics_to_commit.add("parts")
         for plain in (
             copy.deepcopy(allocation),
             pickle.loads(pickle.dumps(allocation)),

@@ -230,7 +230,7 @@ def test_consumed_offsets_are_committed_with_produced_records(protocol):
         yield [producer.produce("t", value.upper()) for value in values]
         yield transaction.commit()
         assert cluster.transactional("id").ended == [("committed", [b"A", b"B"], {("in", 0): 2})]
-        assert consumer.topics_to_commit == set()
+        assert consumer.health()["partitions"]["in"][0]["committed"] == 2
         (call,) = cluster.seen("txn_offset_commit")
         group = cluster.group("g")
         assert call.version == (6 if protocol == 2 else 4)

@@ -87,13 +87,13 @@ class ConsumerOperation(Operation):
         state = self.state
 
         class Subclass(kiel.ManagedConsumer):
-            """These overrides were written for kiel 0.9, and do not call the inherited methods."""
+            """Its coordinator lookup does not call the inherited method."""
 
             async def determine_coordinator(self):
                 self.coordinator_id = state.coordinator_id(GROUP_KEY, GROUP)
 
             def handle_offset_commit_response(self, response):
-                return False, False
+                return super().handle_offset_commit_response(response)
 
         return Subclass if self._has_overrides else kiel.ManagedConsumer
 

@@ -32,14 +32,15 @@ def add_to(parser: argparse.ArgumentParser, action: str, is_producer: bool = Fal
         group.add_argument(
             "--schema-file", metavar="FILE", help="register and use this value schema: Avro or JSON Schema"
         )
+    else:
+        group.add_argument(
+            "--schema-legacy-bytes",
+            action="store_true",
+            help="a top-level Avro decimal has the length prefix that kiel 0.10 may have written",
+        )
     group.add_argument("--schema-ca", metavar="FILE", help="CA certificates for verifying the registry (PEM)")
     group.add_argument(
         "--schema-header", action="append", default=[], metavar="NAME=VALUE", help="registry HTTP header; repeatable"
-    )
-    group.add_argument(
-        "--schema-legacy-bytes",
-        action="store_true",
-        help="a top-level Avro decimal has the length prefix that kiel 0.10 may have written",
     )
     group.add_argument("--schema-no-validate", action="store_true", help="do not check values against a JSON Schema")
     group.add_argument(
@@ -47,7 +48,7 @@ def add_to(parser: argparse.ArgumentParser, action: str, is_producer: bool = Fal
         action="store_true",
         help="ignore the schemas' data contract rules; produce then writes clear text despite an encryption rule",
     )
-    parser.set_defaults(schema_file=None)
+    parser.set_defaults(schema_file=None, schema_legacy_bytes=False)
 
 
 def of(args: argparse.Namespace) -> RecordTranscoder | None:
