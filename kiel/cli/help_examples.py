@@ -28,6 +28,7 @@ EXAMPLES = (
     "groups reset billing --to 2h --dry-run",
     "groups reset billing --offsets orders:0=1200,1=1180",
     "groups skip billing orders:2=1200",
+    "groups skip scanner scans:2=304-803",
     "groups copy-offsets --zookeeper localhost:2181",
     "groups copy-offsets billing --zookeeper localhost:2181",
     "groups copy-offsets billing --zookeeper zk1:2181 --zookeeper-connect zk1:2181/kafka",

@@ -26,3 +26,9 @@ def test_record_is_printed_for_a_restore_before_the_prompt(kiel_cluster, kiel_cl
     assert kiel_cli(kiel_cluster, "produce", "orders", "--restore", data=out.encode())[0] == 0
     first, copy = kiel_cluster.records("orders", deserializer=bytes)
     assert copy._replace(offset=0) == first
+
+
+@pytest.mark.parametrize("offsets, error", [("9-3", "ends before it begins"), ("0-100000", "at most 100000 offsets")])
+def test_invalid_range_is_refused(kiel_cluster, kiel_cli, offsets, error):
+    status, out, err = kiel_cli(kiel_cluster, "groups", "skip", "billing", "orders:0=" + offsets)
+    assert (status, out) == (1, "") and error in err

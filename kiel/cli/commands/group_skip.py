@@ -1,4 +1,4 @@
-"""``kiel groups skip``: skip one record that a consumer group keeps retrying.
+"""``kiel groups skip``: skip a record that a consumer group keeps retrying, or the failing records of a range.
 
 ``kiel/coordination/skips/skip_requests.py`` explains the exchange with a running member.
 """
@@ -8,24 +8,27 @@ import asyncio
 import contextlib
 import re
 import sys
-from collections.abc import Awaitable
+import tempfile
+from collections.abc import AsyncGenerator, Awaitable
 from typing import Any
 
 from kiel import Admin, Record, SingleConsumer, clock, settings
 from kiel.cli import options
 from kiel.cli.commands import command_runner, offset_reset, output, signals
+from kiel.cli.commands.group_skip_range import RangeExchange, RecordCopies
 from kiel.cli.commands.records import output_formats
 from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, OffsetRange
 from kiel.clients.admin import OffsetAndMetadata
 from kiel.clients.admin.groups import SHARE
 from kiel.clients.admin.per_resource_results import checked
 from kiel.coordination.skips import skip_requests
+from kiel.coordination.skips.range_messages import MAX_OFFSETS
 from kiel.coordination.skips.skip_channel import CONFIRMED, ENDED, GROUP_SUFFIX, READY, REQUESTED, SKIPPED
 from kiel.exc import AdminError, AuthorizationError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.protocol.delete_groups import DeleteGroupsRequest
 from kiel.type_aliases import TP
 
-_RECORD = re.compile(r"([^:]+):([0-9]+)=([0-9]+)")
+_RECORDS = re.compile(r"([^:]+):([0-9]{1,10})=([0-9]{1,20})(?:-([0-9]{1,20}))?")
 
 POLL_SECONDS = 0.2
 
@@ -37,6 +40,9 @@ STOPPED_RESPONSE_SECONDS = 2 * skip_requests.POLL_SECONDS + 1
 
 # How long the command tries to remove its request. One that stays behind unconfirmed skips nothing.
 CLEANUP_SECONDS = 5.0
+
+# The copy of a larger range goes to a temporary file.
+MEMORY_BYTES = 16 * 1024 * 1024
 
 
 class RequestStore(Admin):
@@ -54,7 +60,11 @@ class RequestStore(Admin):
     async def write(self, offset: int, text: str) -> None:
         checked(await self._commit(self.group_id, {self._tp: OffsetAndMetadata(offset, text)}, self._deadline()))
 
-    async def remove(self, offset: int) -> None:
+    async def clean_up(self, offset: int) -> None:
+        with contextlib.suppress(KielError, TimeoutError):
+            await asyncio.wait_for(self._remove(offset), CLEANUP_SECONDS)
+
+    async def _remove(self, offset: int) -> None:
         """End the request. Also delete the group id if the brokers allow that, and no other command is using it."""
         if (await self.read()).offset != offset:
             return
@@ -67,7 +77,12 @@ class RequestStore(Admin):
 
 def add_to(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("group", metavar="GROUP")
-    parser.add_argument("record", metavar="TOPIC:PARTITION=OFFSET", help="the failing record, such as orders:2=1200")
+    parser.add_argument(
+        "record",
+        metavar="TOPIC:PARTITION=OFFSET[-LAST]",
+        help="the failing record, such as orders:2=1200, or a range whose failing records to skip, such as "
+        "scans:2=304-803",
+    )
     options.add_zookeeper_to(parser)
     command_runner.add_yes(parser)
     parser.set_defaults(run=run)
@@ -75,16 +90,17 @@ def add_to(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run the command and return its exit status."""
-    match = _RECORD.fullmatch(args.record)
-    if match is None:
-        raise ConfigurationError("the record must be TOPIC:PARTITION=OFFSET, such as orders:2=1200")
-    tp = settings.check_topic(match[1]), int(match[2])
-    offset = settings.offset("the offset", int(match[3]))
+    tp, offset, last = _parse(args.record)
     client_settings = options.client_settings(args)
     admin_settings = dict(client_settings, offset_storage=args.offset_storage, **options.zookeeper_settings(args))
 
     async def skip() -> int | None:
         async with Admin(**admin_settings) as admin, RequestStore(args.group, tp, client_settings) as store:
+            if last > offset:
+                with tempfile.SpooledTemporaryFile(MEMORY_BYTES) as file:
+                    ranged = RangeSkipCommand(args, admin, store, client_settings, tp, offset, last, RecordCopies(file))
+                    record = await ranged.show_and_confirm()
+                    return await signals.until_stopped(report(ranged.skip(record)))
             command = SkipCommand(args, admin, store, client_settings, tp, offset)
             record = await command.show_and_confirm()
             return await signals.until_stopped(report(command.skip(record)))
@@ -93,6 +109,26 @@ def run(args: argparse.Namespace) -> int:
         output.note(await outcome)
 
     return command_runner.run(skip, logs_warnings=False)
+
+
+def _parse(text: str) -> tuple[TP, int, int]:
+    """Return the partition, and the first and the last offset."""
+    match = _RECORDS.fullmatch(text)
+    if match is None:
+        raise ConfigurationError(
+            "the record must be TOPIC:PARTITION=OFFSET, such as orders:2=1200, or a range, such as scans:2=304-803"
+        )
+    first = settings.offset("the offset", int(match[3]))
+    last = settings.offset("the last offset", int(match[4] or first))
+    if last < first:
+        raise ConfigurationError("the range %d-%d ends before it begins" % (first, last))
+    if last - first >= MAX_OFFSETS:
+        raise ConfigurationError("a range can have at most %d offsets; skip it in parts" % MAX_OFFSETS)
+    return (settings.check_topic(match[1]), int(match[2])), first, last
+
+
+def _dump_line(record: Record) -> bytes:
+    return output_formats.rows(output_formats.JSON, output_formats.renderer_for(False))([record])
 
 
 class SkipCommand:
@@ -123,8 +159,7 @@ class SkipCommand:
         if record is None:
             text = "there is no record in %s, so nothing was skipped. %s"
             raise UsageError(text % (self._name, await self._why_not_stopped_at_record() or "Check the offset"))
-        line = output_formats.rows(output_formats.JSON, output_formats.renderer_for(False))([record])
-        sys.stdout.write(line.decode("ascii"))
+        sys.stdout.write(_dump_line(record).decode("ascii"))
         # The operator's copy must be written before the record is skipped.
         sys.stdout.flush()
         command_runner.confirm(self._args, "Skip %s in group %s?" % (self._name, self._group))
@@ -133,14 +168,12 @@ class SkipCommand:
     async def skip(self, record: Record) -> str:
         """Have a member skip the record, or else move the offset of a group that is stopped at it. Say which."""
         looks_stopped = await self._why_not_stopped_at_record() is None
-        acl = "the Read permission on group %s" % self._store.group_id
         try:
             if await self._ask_members(record, STOPPED_RESPONSE_SECONDS if looks_stopped else RESPONSE_SECONDS):
                 return "group %s has skipped %s" % (self._group, self._name)
         except AuthorizationError as error:
             if not looks_stopped:
-                text = "cannot ask group %s to skip %s. This command and the members need %s and on the topic (%s)"
-                raise KielError(text % (self._group, self._name, acl, error)) from error
+                raise self._denial(error) from error
         reason = await self._why_not_stopped_at_record()
         if reason is None:
             await self._move_committed_offset(record)
@@ -152,6 +185,10 @@ class SkipCommand:
         text = "group %s has not reported the skip of %s in time (api_timeout_ms). %s. "
         text += "The handler may still be running, or may have succeeded; check the member's log"
         raise DeadlineError(text % (self._group, self._name, reason))
+
+    def _denial(self, error: AuthorizationError) -> KielError:
+        text = "cannot ask group %s to skip %s. This command and the members need the Read permission on group %s "
+        return KielError((text + "and on the topic (%s)") % (self._group, self._name, self._store.group_id, error))
 
     async def _refuse_share_group(self) -> None:
         # A group that cannot be described may still have members in ZooKeeper. The checks of a reset report the error.
@@ -174,10 +211,16 @@ class SkipCommand:
 
     async def _first_record(self, start: int, end: int, read_committed: bool = False) -> Record | None:
         """Return the first raw record from `start` to before `end`."""
+        async with contextlib.aclosing(self._batches(start, end, read_committed)) as batches:
+            async for records in batches:
+                return records[0]
+        return None
+
+    async def _batches(self, start: int, end: int, read_committed: bool = False) -> AsyncGenerator[list[Record]]:
         log_start, log_end = await self._log_range()
         wanted = OffsetRange({self._partition: max(start, log_start)}, {self._partition: min(end, log_end)})
         if not wanted.size:
-            return None
+            return
         deadline = clock.now() + self._admin.api_timeout_ms / 1000
         async with SingleConsumer(
             deserializer=bytes,
@@ -192,11 +235,12 @@ class SkipCommand:
                 if clock.now() >= deadline:
                     text = "could not read %s[%d] at offset %d in time (api_timeout_ms)"
                     raise DeadlineError(text % (self._topic, self._partition, start))
-                records = await reader.records(1)
+                records = list(await reader.records())
                 if records:
-                    return records[0]
+                    yield records
+                    start = records[-1].offset + 1
+                    deadline = clock.now() + self._admin.api_timeout_ms / 1000
                 reader.handled()
-        return None
 
     # -- a running group
 
@@ -209,8 +253,7 @@ class SkipCommand:
                 output.warn("a member may already have skipped %s; check its log" % self._name)
             raise
         finally:
-            with contextlib.suppress(KielError, TimeoutError):
-                await asyncio.wait_for(self._store.remove(self._offset), CLEANUP_SECONDS)
+            await self._store.clean_up(self._offset)
 
     async def _exchange(self, record: Record, deadline: float) -> bool:
         await self._store.write(self._offset, REQUESTED)
@@ -273,6 +316,80 @@ class SkipCommand:
         before = {self._topic: {self._partition: committed}}
         with offset_reset.reported(self._group, before, is_retried=True, storage=self._args.offset_storage):
             await self._admin.set_offsets(self._group, target, workers_stopped=self._args.workers_stopped)
+
+
+class RangeSkipCommand(SkipCommand):
+    """Only a member knows which records of a range fail, so this never moves a stopped group's offset."""
+
+    def __init__(
+        self,
+        args: argparse.Namespace,
+        admin: Admin,
+        store: RequestStore,
+        client_settings: dict[str, Any],
+        tp: TP,
+        first: int,
+        last: int,
+        copies: RecordCopies,
+    ) -> None:
+        super().__init__(args, admin, store, client_settings, tp, first)
+        self._last = last
+        self._copies = copies
+        self._name = "%s[%d] at offsets %d to %d" % (*tp, first, last)
+
+    async def show_and_confirm(self) -> Record:
+        """Copy the range's records, and return the last one."""
+        await self._refuse_share_group()
+        _, log_end = await self._log_range()
+        if self._last >= log_end:
+            # The request would apply to records that nobody has seen.
+            text = "cannot skip %s: the partition has no record after offset %d. End the range there"
+            raise UsageError(text % (self._name, log_end - 1))
+        record = None
+        async for records in self._batches(self._offset, self._last + 1):
+            for record in records:
+                self._copies.add(record.offset, _dump_line(record))
+        if record is None:
+            raise UsageError("there is no record in %s, so nothing was skipped" % self._name)
+        text = "Skip each of the %d records of %s that fails in group %s?"
+        command_runner.confirm(self._args, text % (len(self._copies.unprinted), self._name, self._group))
+        return record
+
+    async def skip(self, record: Record) -> str:
+        """Have the members skip the failing records up to `record`, and print those."""
+        total = len(self._copies.unprinted)
+
+        async def check_unchanged() -> None:
+            if await self._first_record(record.offset, record.offset + 1) != record:
+                raise UsageError("the records of %s have changed, so no further one was skipped" % self._name)
+
+        exchange = RangeExchange(
+            self._store, self._copies, self._offset, record.offset, check_unchanged, self._committed_offset
+        )
+        try:
+            has_passed = await exchange.run(RESPONSE_SECONDS, self._admin.api_timeout_ms / 1000)
+        except AuthorizationError as error:
+            raise self._denial(error) from error
+        if not exchange.has_response:
+            text = "no member of group %s reports a failure for %s, so nothing was skipped. %s. A range needs a "
+            text += "running member of kiel 0.21 or later; otherwise skip one offset at a time"
+            reason = await self._why_not_stopped_at_record() or "The group seems to be stopped"
+            raise UsageError(text % (self._group, self._name, reason))
+        result = "group %s has skipped %d of the %d records of %s" % (self._group, exchange.skipped, total, self._name)
+        if not has_passed:
+            text = "%s, and then made no progress in time (api_timeout_ms). Check the member's log: its handler may "
+            text += "still be running, or may raise an outage error, for which a range skips no record"
+            raise DeadlineError(text % result)
+        if exchange.in_doubt:
+            raise KielError("%s, and may have skipped %d more" % (result, exchange.in_doubt))
+        return result
+
+    async def _committed_offset(self) -> int:
+        try:
+            committed = await self._committed()
+        except AuthorizationError:
+            return -1  # A member's reports also have its position.
+        return -1 if committed is None else committed.offset
 
 
 def _after(committed: OffsetAndMetadata, offset: int, log_end: int) -> int | OffsetAndMetadata:
