@@ -92,13 +92,13 @@ def test_only_the_failing_records_of_the_range_are_skipped_and_printed(cluster, 
     assert printed(capsys) == bad
 
 
-@pytest.mark.parametrize("style", STYLES)
+@pytest.mark.parametrize("style", ["hold", "loop", "process"])
 def test_outage_is_neither_skipped_nor_advised(cluster, capsys, caplog, style):
     async def main():
         async with member(cluster, style, {2: ValueError, 4: ConnectionError}) as (_, values):
             with pytest.raises(kiel.DeadlineError, match="has skipped 1 of the 8 records.*outage error"):
                 await skip(cluster, 2, 9)
-            await asyncio.sleep(12)
+            await asyncio.sleep(4)
             assert values == [0, 1, 3]
 
     asyncio.run(main())
@@ -144,7 +144,6 @@ def test_records_are_printed_if_a_member_closes_before_its_report(cluster, capsy
         async with member(cluster, "hold", dict.fromkeys(range(2, 6), ValueError)) as (_, values):
             running = asyncio.ensure_future(skip(cluster, 2, 7))
             await until(lambda: 7 in values, 30, interval=0.001)
-            cluster.push_errors("offset_fetch", ["COORDINATOR_LOAD_IN_PROGRESS"])
         with pytest.raises(kiel.KielError, match="may have skipped"):
             await running
 

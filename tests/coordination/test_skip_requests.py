@@ -14,7 +14,6 @@ from tests.support.skip_operator import Operator
 from tests.support.waiting import until
 
 SKIPPED = "group g: skipped t[0] at offset 2, as requested"
-COMMAND = "`kiel groups skip g t:0=2`"
 OTHERS = [0, 1, 3, 4]
 
 
@@ -76,7 +75,7 @@ def test_held_record_is_skipped_during_a_long_backoff(cluster, logbook, error):
     assert consumer.skipped == {"t": 1} and consumer.metrics()["skipped"] == {"t": 1}
     yield until(lambda: not skip_connections(consumer))
     yield [consumer.close(), client.close()]
-    logbook.expect(COMMAND)
+    logbook.expect("is held")
     assert len(logbook.expect(SKIPPED)) == 1
 
 
@@ -93,7 +92,7 @@ def test_only_a_confirmed_request_for_the_failing_record_skips(cluster, logbook)
     assert not (yield operator.confirm("0" * 16))
     assert values == [0, 1] and not consumer.skipped
     yield [consumer.close(), client.close()]
-    logbook.expect(COMMAND)
+    logbook.expect("is held")
 
 
 @pytest.mark.parametrize("change", ["rewind", "restart"])
@@ -114,7 +113,7 @@ def test_confirmation_applies_once(cluster, logbook, change):
     assert not (yield operator.confirm(token))
     assert consumer.position("t", 0) == 2
     yield [consumer.close(), client.close()]
-    logbook.expect(COMMAND)
+    logbook.expect("is held")
     assert len(logbook.expect(SKIPPED)) == 1
 
 
@@ -131,7 +130,7 @@ def test_skip_waits_for_the_unacknowledged_records_before_it(cluster, logbook):
     assert (yield operator.reply("kiel-skip=skipped,")) == token
     yield committed(consumer, 3)
     yield [consumer.close(), client.close()]
-    logbook.expect(COMMAND)
+    logbook.expect("is held")
     logbook.expect(SKIPPED)
 
 
@@ -169,7 +168,7 @@ def test_loop_skips_the_record_that_its_handler_fails_for(cluster, logbook, erro
     assert values == OTHERS and consumer.skipped == {"t": 1}
     yield [consumer.close(), client.close()]
     yield loop
-    logbook.expect(COMMAND)
+    logbook.expect("the handler failed")
     logbook.expect(SKIPPED)
 
 
@@ -215,7 +214,7 @@ def test_running_attempt_is_skipped_only_if_it_fails(cluster, logbook, succeeds)
     yield committed(consumer, 5)
     assert (values, consumer.skipped["t"]) == (([0, 1, 2, 3, 4], 0) if succeeds else (OTHERS, 1))
     yield [consumer.close(), client.close()]
-    logbook.expect(COMMAND)
+    logbook.expect("the handler failed")
     if not succeeds:
         logbook.expect(SKIPPED)
 
@@ -269,7 +268,7 @@ def test_member_without_permission_stays_quiet_until_it_is_granted(cluster, logb
     client = yield consumer_of(cluster)
     assert (yield Operator(client, 2).skip())
     yield [consumer.close(), client.close()]
-    logbook.expect(COMMAND)
+    logbook.expect("is held")
     logbook.expect(SKIPPED)
 
 
@@ -288,4 +287,4 @@ def test_close_does_not_wait_for_the_coordinator_of_the_requests(logbook):
         began = clock.now()
         yield consumer.close()
         assert clock.now() - began < 1
-    logbook.expect(COMMAND)
+    logbook.expect("is held")

@@ -48,10 +48,10 @@ class Group:
         self._directory = directory
         self._name = name
         (directory / "values").write_text("\n".join(map(str, values)))
-        assert self._kiel(cache.ROOT, "produce", name, "values", "-p", "0")[0] == 0
+        assert self._kiel(cache.ROOT, "produce", name, str(directory / "values"), "-p", "0")[0] == 0
 
     def _kiel(self, root, *words):
-        argv = [*earlier_version.on_python_3(root), "-m", "kiel", "-b", self._addresses[0], *words]
+        argv = [*earlier_version.on_python_3(root), "-P", "-m", "kiel", "-b", self._addresses[0], *words]
         return commands.run(self._directory, argv)
 
     @contextlib.contextmanager
@@ -74,10 +74,10 @@ class Group:
 
 
 @pytest.fixture(scope="module", params=["4.4.0", "0.9.0.1"])
-def brokers(request, zookeeper):
+def brokers(request, running_zookeeper):
     config = {"auto.create.topics.enable": "true", "num.partitions": 3}
     is_old = request.param == "0.9.0.1"
-    servers = OldKafka(request.param, zookeeper.address, config) if is_old else KafkaServers(config=config)
+    servers = OldKafka(request.param, running_zookeeper.address, config) if is_old else KafkaServers(config=config)
     with servers:
         yield servers.bootstrap[0]
 

@@ -65,7 +65,8 @@ def test_skip_finishes_only_the_failing_record(kiel_cluster, logbook, case):
     asyncio.run(main())
     assert values == [0, 1, 3, 4]
     assert [each.offset for each in events if each.kind == "skipped"] == [2]
-    logbook.expect(COMMAND)
+    lines = logbook.expect("retrying")
+    assert any(COMMAND in line for line in lines) == (case == "failing on_failure")
     logbook.expect("group g: skipped t[0] at offset 2")
 
 
@@ -94,6 +95,6 @@ def test_skip_removes_a_record_from_the_open_circuit_breaker(kiel_cluster, logbo
 
     asyncio.run(main())
     assert sorted(values) == [each for each in range(30) if each != 2]
-    assert "`kiel groups skip g t:0=" in logbook.expect("circuit breaker")[0]
+    assert "kiel groups skip" not in logbook.expect("circuit breaker")[0]
     logbook.expect("the handler failed")
     logbook.expect("group g: skipped t[0] at offset 2")

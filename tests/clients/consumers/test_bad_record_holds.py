@@ -70,7 +70,7 @@ def test_hold_is_retried_and_reported_while_others_continue(cluster, logbook):
     assert not consumer.skipped
     assert [each.levelno for each in logbook.records] == [logging.ERROR]
     (line,) = logbook.expect("group g: " + ERROR)
-    for remedy in "Fix the deserializer", "seek() to offset 2", "on_error", "`kiel groups skip g t:0=1`":
+    for remedy in "Fix the deserializer", "seek() to offset 2", "on_error":
         assert remedy in line
 
     fixed = yield member_of(cluster, deserializer=lenient)
