@@ -1,5 +1,6 @@
 """``kiel groups skip`` gets past 500 bad records in 30 s on real brokers, and works with kiel 0.20 on either side."""
 
+import asyncio
 import contextlib
 import json
 import subprocess
@@ -7,6 +8,7 @@ import time
 
 import pytest
 
+import kiel
 from tests.support import cache, commands, earlier_version
 from tests.support.kafka import KafkaServers
 from tests.support.old_kafka import OldKafka
@@ -47,8 +49,11 @@ class Group:
         self._addresses = brokers, zookeeper.address
         self._directory = directory
         self._name = name
-        (directory / "values").write_text("\n".join(map(str, values)))
-        assert self._kiel(cache.ROOT, "produce", name, str(directory / "values"), "-p", "0")[0] == 0
+        asyncio.run(self._produce(values))
+
+    async def _produce(self, values):
+        async with kiel.Producer(self._addresses[0]) as producer:
+            await asyncio.gather(*[producer.produce(self._name, each, partition=0) for each in values])
 
     def _kiel(self, root, *words):
         argv = [*earlier_version.on_python_3(root), "-P", "-m", "kiel", "-b", self._addresses[0], *words]

@@ -3,9 +3,11 @@
 import argparse
 import asyncio
 import functools
+import io
 
 import kiel
-from kiel.cli.commands.group_skip import RequestStore, SkipCommand
+from kiel.cli.commands.group_skip import RangeSkipCommand, RequestStore, SkipCommand
+from kiel.cli.commands.group_skip_range import RecordCopies
 from tests.simulation import situations
 from tests.simulation.checks.skips import SKIPS, SkipRun
 from tests.simulation.history import record_id
@@ -24,11 +26,26 @@ class Unavailable(ConnectionError, InjectedFailure):
     pass
 
 
+class NotedCopies(RecordCopies):
+    """Notes the offsets instead of printing their records."""
+
+    def __init__(self, file):
+        super().__init__(file)
+        self.printed = set()
+
+    def print(self, offsets):
+        new = self.unprinted.keys() & offsets
+        self.printed.update(new)
+        for offset in new:
+            del self.unprinted[offset]
+        return len(new)
+
+
 async def run(world):
     random = world.random("skips")
     partitions = range(world.settings.topics[INPUT])
     records = [each for number in partitions for each in world.cluster.feed(INPUT, number, RECORDS_PER_PARTITION)]
-    # The operator skips the first two. Nobody requests the third, which recovers afterwards.
+    # The operator skips the first two. Only a range may include the third, which recovers afterwards.
     *bad, delayed = random.sample(records, 3)
     failing = {each.id for each in (*bad, delayed)}
     skips = SkipRun(records, set(failing), set(), set(), set())
@@ -42,7 +59,8 @@ async def run(world):
 
     async def operate():
         finished = asyncio.Event()
-        operator = functools.partial(_operate, skips, bad, finished)
+        # A range skips no outage error, which is what process() retries without limit.
+        operator = functools.partial(_operate, skips, bad, finished, style is not _process)
         await asyncio.gather(supervise(world, "operator", operator), recover(finished))
 
     async def recover(finished):
@@ -100,7 +118,7 @@ async def _process(process, attempt, handled):
     return consumer, asyncio.ensure_future(consumer.process(handle, outage_errors=Unavailable, on_failure="raise"))
 
 
-async def _operate(skips, bad, finished, process):
+async def _operate(skips, bad, finished, uses_ranges, process):
     """Request each bad record until the group has passed it, and sometimes the valid one behind it instead."""
     world = process.world
     admin = await process.connect(kiel.Admin)
@@ -110,6 +128,9 @@ async def _operate(skips, bad, finished, process):
         if not remaining:
             continue
         record = min(remaining, key=lambda each: each.offset)
+        if uses_ranges and process.random.random() < 0.5:
+            await _skip_range(process, admin, skips, record)
+            continue
         following = [
             each for each in skips.records if (each.partition, each.offset - 1) == (record.partition, record.offset)
         ]
@@ -130,3 +151,22 @@ async def _skip(process, admin, record):
     async with RequestStore(GROUP, tp, settings) as store:
         command = SkipCommand(args, admin, store, settings, tp, record.offset)
         return await command.skip(await command.read_record())
+
+
+async def _skip_range(process, admin, skips, first):
+    """Request `first` and up to three records behind it."""
+    tp = INPUT, first.partition
+    offsets = range(first.offset, first.offset + 4)
+    ids = {each.offset: each.id for each in skips.records if each.partition == tp[1] and each.offset in offsets}
+    skips.requested.update(ids.values())
+    settings = dict(process.world.settings.client, brokers=BOOTSTRAP)
+    args = argparse.Namespace(group=GROUP, yes=True, workers_stopped=False, offset_storage="kafka")
+    try:
+        with io.BytesIO() as file:
+            copies = NotedCopies(file)
+            async with RequestStore(GROUP, tp, settings) as store:
+                command = RangeSkipCommand(args, admin, store, settings, tp, first.offset, max(ids), copies)
+                process.log(await command.skip(await command.show_and_confirm()))
+        skips.reported.update(ids[offset] for offset in copies.printed)
+    except kiel.KielError as error:
+        process.log(f"cannot skip the range from r{first.id}: {error}")
