@@ -12,7 +12,9 @@ def advice(context: ProcessingContext, task: Task) -> str:
     return context.holds.skip_advice(task.tp, task.offset)
 
 
-def offer(context: ProcessingContext, task: Task, end_wait: Callable[[], bool] | None = None) -> None:
+def offer(
+    context: ProcessingContext, task: Task, end_wait: Callable[[], bool] | None = None, is_outage: bool = False
+) -> None:
     """Call this when a failed record's retry is scheduled.
 
     `end_wait` cancels that retry, and returns False if it cannot. By default, the retry is one of the tracker's.
@@ -36,4 +38,4 @@ def offer(context: ProcessingContext, task: Task, end_wait: Callable[[], bool] |
         return True
 
     if is_failing():
-        requests.failed(task.tp, task.offset, is_failing, skip, partition.source)
+        requests.failed(task.tp, task.offset, is_failing, skip, partition.source, is_outage)

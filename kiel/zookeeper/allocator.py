@@ -18,7 +18,7 @@ from kazoo.exceptions import (
 from tornado import gen
 
 from kiel import awaitable_results, callback_errors, clock, escaping, futures, loop_affinity, settings
-from kiel.exc import AllocationError, ClosedError, KielError, UsageError, ZooKeeperError
+from kiel.exc import AllocationError, ClosedError, ConfigurationError, KielError, UsageError, ZooKeeperError
 from kiel.log_once import LogOnce
 from kiel.zookeeper import shared_parents, shares
 from kiel.zookeeper.allocator_states import JOINING, READ_DUE, TRANSITIONS
@@ -648,15 +648,11 @@ class PartitionAllocator(object):
 
 
 def _znode_name(group):
-    """Formatting a (str, Enum) member gives its name instead of its value, and running groups use that znode."""
-    name = "%s" % group
-    if name != group:
-        log.warning(
-            "group id %s is an Enum member, so its znode has that name. Members that pass the plain string form a "
-            "separate group and consume the same partitions. Stop all members of the group, then pass %s.value",
-            name, name,
-        )
-    return name
+    """A (str, Enum) member formats as its name. Its value would start a second group beside the running members."""
+    if str(group) != group:
+        text = "the group id is an Enum member, for which earlier releases used the znode %s. Stop all members of "
+        raise ConfigurationError((text + "the group, then pass %s.value; the offsets stay") % (group, group))
+    return group
 
 
 def _overlap(first, second):
