@@ -1,4 +1,8 @@
-"""Reports record outcomes: counters, ``on_event`` calls, log text and partition status."""
+"""Reports record outcomes: counters, ``on_event`` calls, log text and partition status.
+
+kiel logs outage errors at most every 10 s per topic, failed batches every 10 s per error type, and an open circuit
+breaker every 30 s instead of the failures. Control characters in the error are escaped.
+"""
 
 import asyncio
 import logging

@@ -1,4 +1,8 @@
-"""Commits acknowledged offsets in the background, with `autocommit`."""
+"""Commits acknowledged offsets in the background, with `autocommit`.
+
+If the broker rejects one partition's automatic commit, kiel logs an error, commits the others, and retries with the
+next commit. Outside a transaction, kiel splits a commit that exceeds the broker's ``message.max.bytes``.
+"""
 
 from collections.abc import Mapping
 from typing import Any

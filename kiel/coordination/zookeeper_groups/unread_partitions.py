@@ -1,4 +1,16 @@
-"""Finds and reports the partitions of a ZooKeeper group that nobody is reading."""
+"""Finds and reports the partitions of a ZooKeeper group that nobody is reading.
+
+A partition is reported in these cases:
+
+- It has no owner for the session timeout, and at least 10 s. If it is assigned, that member's event loop is probably
+  blocked. Otherwise the allocator fails, or every subscriber has exceeded `max_poll_interval_ms`.
+- It is assigned to this member, but another owns it for that time plus `rebalance_drain_ms`.
+- This member owns it, but has not requested its topic for five minutes, or a longer `max_poll_interval_ms`.
+- This member owns it, but for 30 s only others have used its topic.
+
+A member checks the owner znodes of ten topics every 5 s, so a report takes longer with more topics. A partition without
+an owner is not reported while members are still claiming others.
+"""
 
 import collections
 from typing import Any

@@ -28,6 +28,75 @@ class Avro[T](RegistryFormat[T]):
     :param legacy_bytes: read a top-level decimal, or other bytes with a logical type, with the length prefix that
         kiel 0.10 may have written. Such a format refuses to write these values, because one topic cannot mix both forms
     :param ignore_rules: write clear text and deliver ciphertext despite an encryption rule, and warn about no rule
+
+    kiel rejects unknown fields, wrong types and numbers that are out of range. A schema may contain ``//`` and
+    ``/* */`` comments. Consumers treat these as bad records: a payload with trailing bytes, invalid UTF-8 or excessive
+    nesting, and one whose array items outnumber its bytes by more than 1,000. kiel allows 400 levels, but fastavro 1.15
+    allows only 200, and counts each union as a level. :class:`Json` has the rules for models.
+
+    .. rubric:: Logical types
+
+    ============================================== =============== =====================================================
+    Logical type                                   Python          Delivered as its underlying value
+    ============================================== =============== =====================================================
+    ``timestamp-millis``, ``timestamp-micros``     datetime in UTC outside the years 1 to 9999, such as PostgreSQL's
+                                                                   infinity
+    ``local-timestamp-millis``, ``-micros``        naive datetime  the same
+    ``date``                                       date            the same
+    ``time-millis``, ``time-micros``               time            24:00 or later, or negative
+    ``decimal``                                    Decimal         empty bytes
+    ``uuid`` on a string                           UUID            a string that is not a UUID
+    ``duration``                                   timedelta       with months, or with 24 hours or more in its
+                                                                   milliseconds
+    ``timestamp-nanos``, ``local-timestamp-nanos`` datetime        unless the model declares a datetime and no digit is
+                                                                   lost
+    ``uuid`` on a fixed                            UUID            unless the model declares a UUID
+    ============================================== =============== =====================================================
+
+    - An unknown or invalid logical type is ignored. Kafka Connect's decimals with a negative scale, or a scale above
+      the precision, arrive as bytes.
+    - The reader schema decides whether a value is converted. If both schemas have a logical type, the writer's applies,
+      so a change of unit or scale does not change old values. Java would reinterpret the number.
+    - A model field of the underlying type, such as ``at: int``, receives the underlying value. Declare
+      ``Union[datetime, int]`` to receive both ordinary and extreme values; with ``datetime`` alone, an extreme value is
+      a bad record. A plain ``long`` has no unit, so pass a reader schema with the logical type to read it as a
+      datetime. Otherwise pydantic guesses the unit from the magnitude.
+    - A strict pydantic model follows pydantic's strict rules for JSON. If it has binary fields, it accepts no Enum,
+      tuple or set; use ``strict=False``.
+    - Producers accept the underlying value too, except for a string that is not a UUID. A naive datetime means UTC.
+      Times are truncated to the schema's unit, and numbers are rounded to a ``float`` or ``double``. A decimal is never
+      rounded: one that exceeds the precision or scale is refused.
+
+    Top-level bytes, including a decimal, have no length prefix, as in Confluent's serializers. kiel cannot detect
+    whether a topic needs `legacy_bytes`.
+
+    .. rubric:: Unions
+
+    To choose a branch of the reader's union, kiel prefers the same full name, then an alias, then the same short name,
+    and last a type promotion. Unlike Java, kiel never reads a record as one with an unrelated name; add an alias.
+
+    - A model instance selects the branch with its class name. Set ``__avro_name__ = "shop.v2.Placed"`` in a class whose
+      name differs or is ambiguous. An instance that has no branch of its name and fits several records is refused. So
+      is such a value from a custom pydantic serializer.
+    - ``("shop.Refund", {...})`` and ``("long", 5)`` name a branch. Any other value uses the first branch that fits.
+    - Without a model, a consumed value that fits several branches has its branch name in ``value.name``, so producing
+      it again selects the same branch. Python does not distinguish ``int`` from ``long``, or ``float`` from ``double``:
+      in a union of both, a value uses the first integer type that fits, or ``double``.
+
+    When the model is a union, each event type needs a class with the same name, unless a ``Literal`` field or a msgspec
+    tag tells the classes apart. For an event without such a class:
+
+    - If its fields fit none of the classes, it is a bad record.
+    - If they fit one, that class may only be misnamed. kiel raises SchemaError and skips nothing: set
+      ``__avro_name__``, or add a class.
+
+    If the model is a single class and you pass no schema, the record's name is not checked.
+
+    A record that the reader schema cannot resolve :ref:`holds its partition <reader-behind>` if it is valid under its
+    writer schema, and its top-level type matches the reader schema, or a branch of its union, by name or alias. A new
+    branch of a top-level union is therefore another event type, and a bad record, but a new branch inside a field is
+    not. That also applies to a ShareConsumer, a Table and a TopicStream. kiel looks up the two version numbers in the
+    topic's subject. If that fails, it reports only the record's schema id.
     """
 
     _kinds = ("AVRO",)
