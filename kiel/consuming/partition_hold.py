@@ -5,10 +5,14 @@ lazy from kiel.consuming.partition import PartitionReader
 
 
 class PartitionHold:
-    """A reader's ``hold``. It is independent of ``pause()``, and a seek or a revocation ends it."""
+    """A reader's ``hold``. It is independent of ``pause()``, and a seek or a revocation ends it.
 
-    def __init__(self, fetcher: Fetcher, reader: PartitionReader) -> None:
+    :param is_one_record: the retry needs only the next record, and not a range of them
+    """
+
+    def __init__(self, fetcher: Fetcher, reader: PartitionReader, is_one_record: bool = False) -> None:
         self._fetcher = fetcher
+        self._is_one_record = is_one_record
         self.reader = reader
         self._bytes_kept: int | None = None  # set while the partition is blocked
         reader.hold = self
@@ -20,7 +24,10 @@ class PartitionHold:
         reader.held = True
         if holds.bytes_kept + reader.buffer.size > self._fetcher.prefetch_bytes // 2:
             # Leave buffer space for the other partitions. These records are fetched again after the wait.
-            reader.drop_buffer()
+            if self._is_one_record:
+                reader.drop_until_retry()
+            else:
+                reader.drop_buffer()
         self._bytes_kept = reader.buffer.size
         holds.bytes_kept += self._bytes_kept
 
