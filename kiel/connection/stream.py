@@ -94,6 +94,12 @@ class BrokerStream(iostream.IOStream):
     the kernel accepts them even if the peer is gone.
     """
 
+    # CPython keeps at most 30 attributes inside an object. With more, each access goes through a separate dict.
+    __slots__ = (
+        "_is_paused", "_is_write_blocked", "_on_close", "_on_data", "_read_socket", "_receive_buffer", "_write_error",
+        "_write_socket", "active_at",
+    )  # fmt: skip
+
     _max_write_bytes = _WINDOWS_WRITE_BYTES if sys.platform == "win32" else sys.maxsize
 
     def __init__(self, sock: socket.socket, **options: Any) -> None:

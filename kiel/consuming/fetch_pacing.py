@@ -18,12 +18,20 @@ TRIAL_SECONDS = 1.0
 # The longest time between two samples
 MAX_SECONDS = 30.0
 
+# A broker's timer counts whole milliseconds, so its wait can end this much early.
+TIMER_ERROR_SECONDS = 0.002
+
 
 class FetchPacing:
-    """All brokers share one pause, so that one wake-up of the process sends all their fetches."""
+    """All brokers share one pause, so that one wake-up of the process serves them all.
+
+    ``is_automatic`` means that there are pauses only during sustained traffic. They are short, and a record nearly
+    always arrives in each, so the broker can wait instead of the client.
+    """
 
     def __init__(self, interval_ms: float | None, max_wait_ms: float) -> None:
-        self._traffic = Traffic() if interval_ms is None else None
+        self.is_automatic = interval_ms is None
+        self._traffic = Traffic() if self.is_automatic else None
         if interval_ms is None:
             interval_ms = min(DEFAULT_INTERVAL_MS, max_wait_ms / 2.0)
         self._seconds = interval_ms / 1000.0
@@ -33,7 +41,7 @@ class FetchPacing:
         """A broker has responded with this many records. Return the end of its pause, or 0 if there is none."""
         if self._traffic is not None and not self._traffic.is_sustained(now, records):
             return 0
-        if self._ends_at <= now:
+        if self._ends_at <= (now + TIMER_ERROR_SECONDS if self.is_automatic else now):
             self._ends_at = now + self._seconds
         return self._ends_at
 

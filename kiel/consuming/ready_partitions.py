@@ -73,7 +73,8 @@ class ReadyPartitions(object):
             self._sizes[reader] = size
         _keep_by_topic(self._filled, reader, size and not (reader.paused or reader.held))
         has_error = reader.error is not None and (not reader.paused or reader.needs_validation)
-        _keep_by_topic(self._failed, reader, has_error)
+        if has_error or self._failed:
+            _keep_by_topic(self._failed, reader, has_error)
 
     @property
     def topics(self):
@@ -111,7 +112,9 @@ class ReadyPartitions(object):
 def _keep_by_topic(topics, reader, value):
     """Add the reader to {topic: {reader: value}} if `value` is true, or else remove it. No topic stays empty."""
     if value:
-        topics.setdefault(reader.topic, collections.OrderedDict())[reader] = value
+        if reader.topic not in topics:
+            topics[reader.topic] = collections.OrderedDict()
+        topics[reader.topic][reader] = value
     elif reader.topic in topics:
         topics[reader.topic].pop(reader, None)
         if not topics[reader.topic]:
@@ -166,6 +169,8 @@ class TopicWakeups(object):
     def wake_overdue(self):
         # type: () -> None
         """Run expired callbacks. Fetch responses trigger this too, because timers stall in tests that freeze time."""
+        if not self._callbacks:
+            return
         now = clock.now()
         for topic in [topic for topic, (due, _) in self._callbacks.items() if due <= now]:
             self._call(topic)

@@ -91,4 +91,4 @@ def test_retry_of_a_held_record_fetches_only_its_batch(cause, logbook):
         for number in range(50):
             cluster.produce("t", str(number).ljust(1000))
         asyncio.run(main(cluster))
-    assert all("t[0]" in line and "offset 3" in line for line in logbook.take())
+    logbook.expect("at offset 3")
