@@ -147,9 +147,9 @@ def test_record_costs_one_request_and_no_timer(count, consume_loop, iterations, 
     assert count(consume_loop) == {"iterations": iterations, "to_handler": to_handler, "timers": 0, "requests": 1}
 
 
-def test_commit_adds_one_request_and_five_iterations(count):
+def test_commit_adds_one_request_and_four_iterations(count):
     counts = count(gen_loop, auto_commit_interval_ms=0)
-    assert (counts["requests"], counts["iterations"]) == (2, 7)
+    assert (counts["requests"], counts["iterations"]) == (2, 6)
 
 
 @pytest.mark.parametrize("busy", [3, 1], ids=["fetching", "paused"])

@@ -4,6 +4,7 @@ If the broker rejects one partition's automatic commit, kiel logs an error, comm
 next commit. Outside a transaction, kiel splits a commit that exceeds the broker's ``message.max.bytes``.
 """
 
+import logging
 from collections.abc import Mapping
 from typing import Any
 
@@ -39,15 +40,17 @@ class AutomaticCommits:
     @gen.coroutine
     def _run(self) -> Any:
         try:
-            # Whatever acknowledged the offsets finishes first: it may be about to invalidate them.
-            yield gen.moment
             pause = self._commits.pause(clock.now())
+            if pause == 0:
+                # Whatever acknowledged the offsets finishes first: it may be about to invalidate them.
+                yield gen.moment
+                pause = self._commits.pause(clock.now())
             while pause is not None and not self._group.client.cluster.stopped:
                 if pause > 0:
                     pause = pause if self._commits.has_pending() else min(pause, POLL_SECONDS)
                     yield self._group.tasks.sleep_unless_closed(pause)
                 else:
-                    yield self.commit()
+                    yield from self._commit(is_last=False)
                 pause = self._commits.pause(clock.now())
         finally:
             self._is_running = False
@@ -78,6 +81,9 @@ class AutomaticCommits:
     @gen.coroutine
     def commit(self, is_last: bool = False) -> Any:
         """Make one attempt for the offsets that are due, or with `is_last` for all."""
+        yield from self._commit(is_last)
+
+    def _commit(self, is_last: bool) -> Any:
         sender = self._offsets.sender
         step = self._offsets.step
         yield from sender.await_ownership(is_last)
@@ -89,7 +95,7 @@ class AutomaticCommits:
             starting = self._group.assignment.starting
             while is_overridden and starting.steps and not self._group.client.closing:
                 yield starting.next_step_end()
-            waiting = self._commits.uncommitted()
+            waiting = self._commits.uncommitted() if log.isEnabledFor(logging.DEBUG) else {}
             sent, tenures = self._commits.take(clock.now(), is_last)
             sender.log_unsent(waiting, [tp for tp in waiting if not self._commits.is_left(tp)], OVERTAKEN)
             if sent and is_overridden:
