@@ -5,7 +5,6 @@ handed to the loop, where all else runs: no thread of kazoo's ever sees anything
 """
 
 import collections
-import functools
 import logging
 import re
 import threading
@@ -19,6 +18,7 @@ from tornado import ioloop
 from tornado.concurrent import Future
 
 from kiel import clock, escaping, futures
+from kiel.zookeeper.poll_handler import PollHandler
 
 if TYPE_CHECKING:
     from typing import Any, FrozenSet, Optional, Tuple  # noqa: F401
@@ -86,11 +86,14 @@ class Bridge(object):
         attempts = min(ATTEMPTS, int(session_seconds / LEAST_SECONDS))
         hosts = ",".join([hosts] * max(1, attempts // (hosts.count(",") + 1)))
         self._host_count = hosts.count(",") + 1
-        self._new_client = functools.partial(
-            KazooClient, hosts=hosts, timeout=session_seconds, logger=self._log, **options
-        )
+        self._options = dict(hosts=hosts, timeout=session_seconds, logger=self._log, **options)
         self._client = self._new_client()
         self._client.add_listener(self._state_changed)
+
+    def _new_client(self, **changes):
+        # type: (**Any) -> KazooClient
+        handler = self._options.get("handler") or PollHandler()
+        return KazooClient(**dict(self._options, handler=handler, **changes))
 
     @property
     def is_nobody_there(self):
