@@ -305,6 +305,7 @@ def simulated_kazoo(server, network, on_created):
     """Make kiel use a SimulatedKazooClient, and pass each one to `on_created`."""
 
     def create(**options):
+        del options["handler"]  # It would start threads.
         client = SimulatedKazooClient(server, network, **options)
         on_created(client)
         return client
