@@ -68,3 +68,21 @@ def test_late_response_does_not_prove_that_the_leader_knows_of_its_confirmation(
         await allocator.stop()
 
     simulate(main)
+
+
+def test_idle_member_checks_its_znode_once_per_session_timeout():
+    async def main(world):
+        allocator = kiel.PartitionAllocator(ZK_HOSTS, GROUP, "member")
+        await allocator.start({TOPIC: [0]})
+        link = allocator.link
+        responses = link._bridge._client.response_times
+        await asyncio.sleep(1)
+        before = len(responses)
+        for _ in range(100):
+            await asyncio.sleep(link.session.timeout / 10)
+            assert link.session.is_certain(clock.now())
+        # Each of the ten timeouts has six confirmations and one check.
+        assert len(responses) - before == pytest.approx(70, abs=2)
+        await allocator.stop()
+
+    simulate(main)

@@ -14,6 +14,7 @@ from kiel.protocol import errors
 def test_metadata_is_refreshed_for_an_unavailable_match(name, refreshes):
     error = errors.exception(errors.named(name).code)
     cluster = SimpleNamespace(topics={"orders-1": [0]}, topic_ids={}, topic_errors={"orders-2": error})
+    cluster.on_change = []
     cluster.recently_deleted = list
     cluster.refusals = SimpleNamespace(is_in_use=lambda topic: True)
     cluster.naming = SimpleNamespace(avoided=lambda topics: set())
