@@ -502,8 +502,18 @@ class PartitionAllocator(object):
                     if self.link.was_refused:
                         self._fail(AuthFailedError())
                     yield self.link.restart()
-            elif not (self._state in READ_DUE or self._assignment.is_stale):
-                yield self._bell.wait(self.link.session.timeout / BEATS)
+            else:
+                yield from self._wait_for_change()
+
+    def _wait_for_change(self):
+        """Wait for at most a session timeout. Watches report changes, and the heartbeat confirms the session."""
+        for _ in range(BEATS):
+            # Nothing reports that the application has extended the argument of start().
+            has_new_seeds = _counts(self._seed_source) != self._seed_counts
+            if self._is_stopped or self._state in READ_DUE or self._assignment.is_stale or has_new_seeds:
+                return
+            if (yield self._bell.wait(self.link.session.timeout / BEATS)):
+                return
 
     @gen.coroutine
     def _look(self):
