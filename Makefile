@@ -29,7 +29,7 @@ workers: $(VENV)/demo.stamp
 	$(VENV)/bin/python -u examples/counter.py
 
 # These tests also run without the compiled extensions.
-COMPILED := tests/protocol tests/consuming/test_partition.py tests/consuming/test_delivery.py tests/producing/test_partitioner.py
+COMPILED := tests/protocol tests/consuming/partitions/test_partition.py tests/consuming/fetching/test_delivery.py tests/producing/test_partitioner.py
 # Without a compiler, kiel would warn that its extension is missing, and an unexpected warning fails a test.
 WITHOUT_COMPILER = $(if $(CI)$(shell find kiel -name 'compiled.*.so'),,KIEL_PURE=1)
 # Many tests wait for sockets or servers, so there are more workers than cores.

@@ -10,7 +10,7 @@ from tornado import gen
 
 from benchmarks import orders
 from kiel import compression
-from kiel.clients.lookup import OffsetLookup
+from kiel.clients.internal.lookup import OffsetLookup
 from kiel.exc import KielError
 from kiel.protocol import records
 from kiel.protocol.errors import lookup

@@ -150,7 +150,7 @@ def main():
         if options.brokers is not None:
             return asyncio.run(run(run_worker, options.brokers, options.topic))
         # kiel logs a warning for each failure. The demo prints a summary instead.
-        logging.getLogger("kiel.processing").setLevel(logging.ERROR)
+        logging.getLogger("kiel.handlers").setLevel(logging.ERROR)
         with EmbeddedCluster() as cluster:
             cluster.create_topic(options.topic, partitions=3)
             return asyncio.run(run(demo, cluster.brokers, options.topic))

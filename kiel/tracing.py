@@ -8,9 +8,10 @@ import sys
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from kiel import __version__, escaping, libraries
+from kiel import __version__, libraries
 from kiel.exc import error_name
-from kiel.log_once import LogOnce
+from kiel.runtime import escaping
+from kiel.runtime.log_once import LogOnce
 
 type Headers = Iterable[tuple[str, bytes | None]]
 

@@ -20,10 +20,10 @@ from tests.support.zookeeper import ZooKeeperServer
 pytest.register_assert_rewrite(
     "tests.support.application_server",
     "tests.support.asyncio_loop",
-    "tests.support.delivery_counts",
+    "tests.share.delivery_counts",
     "tests.support.metric_scrapes",
     "tests.support.transaction_helpers",
-    "tests.support.transactional_processing",
+    "tests.kafka.transactional_processing",
     "tests.support.zookeeper_rigs",
 )
 
@@ -31,11 +31,9 @@ pytest.register_assert_rewrite(
 RELEASE_BROKERS = {"1.1.1", "3.9.2"}
 PROXY_VARIABLES = ("http_proxy", "https_proxy", "all_proxy", "no_proxy")
 WATCHED = ("kiel", "tornado", "asyncio", "concurrent")
-# These directories and modules run on the virtual clock.
-VIRTUAL_TIME = (
-    "cancellation clients cluster connection consuming coordination processing producing sasl share web"
-).split()
-VIRTUAL_TIME += ["test_awaitable_results", "test_clock", "test_futures"]
+# These directories run on the virtual clock.
+VIRTUAL_TIME = "cancellation clients cluster connection consuming coordination handlers producing runtime".split()
+VIRTUAL_TIME += "sasl serde share table web".split()
 
 # Property tests generate the same examples on every run, however busy the machine is.
 hypothesis.settings.register_profile(

@@ -13,10 +13,10 @@ from opentelemetry import context
 from tornado import gen, httpclient, httpserver, testing, web
 
 import kiel
-from kiel import callback_scope, loop_affinity, tracing
-from kiel.clients import exit_hooks
-from kiel.clients.share import processing
-from kiel.log_once import LogOnce
+from kiel import tracing
+from kiel.runtime import callback_scope, exit_hooks, loop_affinity
+from kiel.runtime.log_once import LogOnce
+from kiel.share import processing
 from kiel.shutdown.active_requests import ActiveRequests
 from kiel.web import TopicStream, TopicStreamHandler
 from tests.support.asyncio_loop import async_test

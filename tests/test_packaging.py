@@ -20,7 +20,7 @@ def output_of(program):
 
 def test_optional_modules_are_imported_on_first_use():
     optional = "{'kazoo', 'snappy', 'cramjam', 'zstandard', 'tornado.web', "
-    optional += "'kiel.clients.admin', 'kiel.processing.record_tracker'}"
+    optional += "'kiel.clients.admin', 'kiel.handlers.tracker.record_tracker'}"
     program = "import sys, kiel; print(*%s & set(sys.modules)); " % optional
     program += "print(kiel.clients.GroupedConsumer is kiel.GroupedConsumer)"
     assert output_of(program) == ["True"]

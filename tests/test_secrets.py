@@ -6,9 +6,9 @@ import pytest
 
 import kiel
 from kiel import SingleConsumer, settings
-from kiel.clients.times import milliseconds
 from kiel.connection import tls
 from kiel.protocol.incremental_alter_configs import AlterableConfig
+from kiel.runtime.times import milliseconds
 from kiel.sasl import OAuthBearer, Plain, Scram
 from tests.support import scripted
 from tests.support.accounts import Accounts

@@ -19,7 +19,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 import kiel
 from kiel import tracing
-from kiel.processing.deferred_context import DeferredContext
+from kiel.handlers.process.deferred_context import DeferredContext
 from tests.support.processing_helpers import member
 from tests.support.waiting import until
 

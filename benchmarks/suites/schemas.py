@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 
 import kiel
 from benchmarks.ticker import Ticker
-from kiel.clients.record_serialization import from_json, to_json
 from kiel.schemas import Avro, JsonSchema, Protobuf, Registry
+from kiel.serde.record_serialization import from_json, to_json
 from kiel.testing import EmbeddedRegistry
 
 TITLE = "Schema Registry formats"
@@ -175,7 +175,7 @@ async def schema_calls_without_formats(brokers: str, count: int) -> int:
         with cProfile.Profile() as profile:
             await produce(producer, topic, VALUE, count)
             await consume(consumer, topic, count)
-    paths = os.path.dirname(kiel.schemas.__file__), kiel.serde_interface.__file__
+    paths = os.path.dirname(kiel.schemas.__file__), kiel.serde.interface.__file__
     return sum(each.callcount for each in profile.getstats() if getattr(each.code, "co_filename", "").startswith(paths))
 
 

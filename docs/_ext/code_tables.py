@@ -16,8 +16,8 @@ from settings_table import format_default
 
 import kiel
 import kiel.protocol
-from kiel.clients.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from kiel.protocol.schema import Request
+from kiel.share.unsupported_settings import UNSUPPORTED_OPTIONS
 from kiel.web import metric_collector, prometheus
 
 CLIENTS = "SingleConsumer", "GroupedConsumer", "ManagedConsumer", "ShareConsumer", "Producer", "Admin"

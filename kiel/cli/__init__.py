@@ -2,11 +2,12 @@
 import os
 import sys
 
-from kiel import __version__, escaping
+from kiel import __version__
 from kiel.cli import doctor, error_rewriting, help_examples, help_notes, options
 from kiel.cli.command_parser import CommandParser
 from kiel.cli.commands import COMMANDS
 from kiel.exc import AuthenticationError, KielError, NoBrokersError
+from kiel.runtime import escaping
 from kiel.zookeeper.validation import MISPLACED_CHROOT, has_misplaced_chroot
 
 

@@ -5,7 +5,6 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock
 from kiel.cli import error_rewriting
 from kiel.connection import Connection, Settings, attempts
 from kiel.exc import AuthorizationError, BrokerError, KielError
@@ -14,6 +13,7 @@ from kiel.protocol.coordinator import GroupCoordinatorRequest
 from kiel.protocol.describe_configs import DescribeConfigsRequest, all_configs_request
 from kiel.protocol.fetch import FetchRequest
 from kiel.protocol.metadata import OFFSETS_TOPIC, MetadataRequest, MetadataRequestTopic
+from kiel.runtime import clock
 
 # Looking up a group's coordinator does not create the group.
 GROUP = "kiel-doctor"

@@ -6,9 +6,9 @@ import sys
 
 from tornado import gen, ioloop
 
-from kiel import escaping
 from kiel.cli import advice, coordinator_check, options, report, zookeeper_check
 from kiel.cli.examination import examine_all
+from kiel.runtime import escaping
 from kiel.sasl import oauth
 
 DESCRIPTION = """\

@@ -13,7 +13,6 @@ import time
 
 from tornado import gen
 
-from kiel import clock, futures
 from kiel.cli import advice, error_rewriting
 from kiel.connection import attempts, handshake
 from kiel.exc import AuthenticationError, KielError
@@ -26,6 +25,7 @@ from kiel.protocol.list_offsets import OffsetRequest
 from kiel.protocol.metadata import MetadataRequest
 from kiel.protocol.offset_commit import OffsetCommitRequest
 from kiel.protocol.produce import ProduceRequest
+from kiel.runtime import clock, futures
 from kiel.sasl import Mechanism
 
 STAGES = ("resolve", "connect", "tls", "handshake", "sasl", "metadata")

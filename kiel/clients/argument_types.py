@@ -9,7 +9,7 @@ from typing import Any, Literal, TypedDict
 lazy from kiel.clients.record import Record
 lazy from kiel.exc import DeserializationError
 lazy from kiel.sasl import Mechanism
-lazy from kiel.serde_interface import Serde
+lazy from kiel.serde.interface import Serde
 
 type Brokers = str | Sequence[str]
 type Data = str | bytes | bytearray | memoryview

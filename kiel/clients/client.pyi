@@ -3,15 +3,15 @@ from collections.abc import Callable, Mapping
 from types import TracebackType
 from typing import Any, Self, Unpack
 
-from kiel.background_tasks import BackgroundTasks
 from kiel.clients.argument_types import (
     Brokers,
     ClientSettings,
 )
-from kiel.clients.exit_hooks import ExitHooks
-from kiel.clients.first_connection import FirstConnection
-from kiel.loop_affinity import LoopAffinity
+from kiel.clients.internal.first_connection import FirstConnection
 from kiel.metrics.latency_histograms import LatencyHistograms
+from kiel.runtime.background_tasks import BackgroundTasks
+from kiel.runtime.exit_hooks import ExitHooks
+from kiel.runtime.loop_affinity import LoopAffinity
 from kiel.settings import Setting
 
 SETTINGS: tuple[Setting, ...]

@@ -1,4 +1,4 @@
-"""The documented name of what offset look-ups give; it lives in kiel.consuming.offsets."""
-from kiel.consuming.offsets import OffsetAndTimestamp
+"""The documented name of what offset look-ups give; it lives in kiel.consuming.offsets.offsets."""
+from kiel.consuming.offsets.offsets import OffsetAndTimestamp
 
 __all__ = ["OffsetAndTimestamp"]

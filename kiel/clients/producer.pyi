@@ -11,7 +11,7 @@ from kiel.clients.transaction import Transaction
 from kiel.metrics.producer_counts import ProducerCounts
 from kiel.producing.intake import Intake
 from kiel.producing.outcomes import Outcomes
-from kiel.producing.transaction_manager import TransactionManager
+from kiel.producing.transactions.manager import TransactionManager
 from kiel.settings import Setting
 
 SETTINGS: tuple[Setting, ...]

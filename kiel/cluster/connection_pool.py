@@ -11,11 +11,11 @@ from typing import (
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import clock, escaping, futures
 from kiel.cluster.silence_monitor import SilenceMonitor
 from kiel.connection.attempts import Attempts
 from kiel.exc import AuthenticationError, BrokerConnectionError, KielError, NoBrokersError
-from kiel.log_once import LogOnce
+from kiel.runtime import clock, escaping, futures
+from kiel.runtime.log_once import LogOnce
 lazy from kiel.connection import Connection, Settings
 
 type Lane = str | None

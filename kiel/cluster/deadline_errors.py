@@ -1,7 +1,7 @@
 """The error of a call that checks its deadline between requests, so that an unanswered request can outlast it."""
 
-from kiel import clock
 from kiel.exc import DeadlineError, RequestTimeoutError
+from kiel.runtime import clock
 
 _REMEDY = ". The call waits for a request in flight; lower request_timeout_ms to fail sooner"
 

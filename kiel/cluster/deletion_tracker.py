@@ -14,7 +14,7 @@ retry. The broker finds no committed offsets either, so kiel retries offset fetc
 
 from collections.abc import Hashable, Iterable
 
-from kiel import clock
+from kiel.runtime import clock
 
 # An item counts as deleted once it has been missing for this long, and from more than one response.
 DELETED_AFTER_SECONDS = 1.0

@@ -3,10 +3,10 @@
 ``health()`` does not list it, because a probe may fail on any entry in a producer's.
 """
 
-from kiel import clock, escaping
 from kiel.cluster.refusal_tracker import Streak
 from kiel.exc import BrokerConnectionError, RequestTimeoutError
-from kiel.log_once import WARN_AFTER_SECONDS
+from kiel.runtime import clock, escaping
+from kiel.runtime.log_once import WARN_AFTER_SECONDS
 
 log = escaping.logger(__name__)
 

@@ -21,9 +21,9 @@ from typing import Any
 from tornado import gen, ioloop
 lazy from tornado.concurrent import Future
 
-from kiel import clock, escaping, futures
 from kiel.cluster.connection_pool import WITNESS_LANE, ConnectionPool, Lane
 from kiel.exc import KielError
+from kiel.runtime import clock, escaping, futures
 lazy from kiel.cluster.topic_metadata import TopicMetadataCache
 lazy from kiel.protocol.metadata import MetadataResponseBroker
 

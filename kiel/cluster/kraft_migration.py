@@ -1,10 +1,10 @@
 """What clients report about offsets in ZooKeeper, which a migration to KRaft leaves behind."""
 
-from kiel import escaping
 from kiel.exc import BrokerError, KielError, UnsupportedVersionError
-from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.list_offsets import OffsetRequest
+from kiel.runtime import escaping
+from kiel.runtime.log_once import LogOnce
 lazy from kiel.connection import Connection
 
 log = escaping.logger(__name__)

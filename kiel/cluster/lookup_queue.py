@@ -6,7 +6,7 @@ from typing import Any
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import clock, futures
+from kiel.runtime import clock, futures
 
 
 class LookupQueue:

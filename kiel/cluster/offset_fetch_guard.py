@@ -18,9 +18,9 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock, futures
 from kiel.protocol import errors, releases
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic
+from kiel.runtime import clock, futures
 lazy from kiel.cluster.cluster import Cluster
 lazy from kiel.connection import Connection
 lazy from kiel.protocol.offset_fetch import OffsetFetchResponse

@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 from tornado import ioloop
 
-from kiel import clock, escaping
 from kiel.connection.pending_requests import NEVER
-from kiel.log_once import WARN_AFTER_SECONDS
+from kiel.runtime import clock, escaping
+from kiel.runtime.log_once import WARN_AFTER_SECONDS
 lazy from kiel.connection import Connection
 lazy from kiel.protocol.schema import Request
 

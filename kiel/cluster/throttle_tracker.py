@@ -6,9 +6,9 @@ no probe. A producer with ``required_acks=0`` gets no responses, so it cannot re
 
 from typing import Any
 
-from kiel import clock, escaping
 from kiel.connection.pending_requests import MAX_THROTTLE_SECONDS
-from kiel.log_once import WARN_AFTER_SECONDS
+from kiel.runtime import clock, escaping
+from kiel.runtime.log_once import WARN_AFTER_SECONDS
 
 log = escaping.logger(__name__)
 

@@ -13,11 +13,11 @@ assigned to the removed ones fail immediately. On multi-broker clusters before K
 import collections
 from collections.abc import Callable, Container, Iterator
 
-from kiel import clock
 from kiel.exc import BrokerError, UnknownTopicError
 from kiel.protocol import errors
 from kiel.protocol.chunked_decoder import finish
 from kiel.protocol.primitives import NO_UUID
+from kiel.runtime import clock
 lazy from kiel.protocol.leaders import LeaderIdAndEpoch
 lazy from kiel.protocol.metadata import MetadataResponse, MetadataResponsePartition, MetadataResponseTopic
 lazy from kiel.type_aliases import TP

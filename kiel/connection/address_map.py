@@ -3,8 +3,9 @@
 from collections.abc import Callable
 from typing import Any
 
-from kiel import awaitable_results, callback_errors, settings
+from kiel import settings
 from kiel.exc import BrokerConnectionError, ConfigurationError
+from kiel.runtime import awaitable_results, callback_errors
 
 type AddressMap = Callable[[str], str | None] | None
 

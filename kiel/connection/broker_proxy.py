@@ -7,10 +7,11 @@ from typing import Any
 from tornado import gen
 lazy from tornado.iostream import IOStream
 
-from kiel import http_proxy, settings
+from kiel import settings
 from kiel.connection import socks5
 from kiel.exc import ConfigurationError
-from kiel.http_proxy import Proxy, ProxyError
+from kiel.net import http_proxy
+from kiel.net.http_proxy import Proxy, ProxyError
 
 # The doctor chooses its advice by this phrase.
 CANNOT_REACH_BROKER = "cannot reach the broker"

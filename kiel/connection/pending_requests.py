@@ -6,7 +6,8 @@ from collections.abc import Callable
 lazy from tornado.concurrent import Future
 lazy from tornado.ioloop import IOLoop
 
-from kiel import clock, constants
+from kiel import constants
+from kiel.runtime import clock
 lazy from kiel.protocol.schema import Request, Response
 
 type OnTimeout = Callable[[PendingRequest], None]

@@ -4,8 +4,8 @@ import sys
 
 from tornado import gen, tcpclient
 
-from kiel import clock, escaping, futures
 from kiel.connection.stream import BrokerStream
+from kiel.runtime import clock, escaping, futures
 
 log = escaping.logger(__name__)
 

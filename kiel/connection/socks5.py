@@ -7,7 +7,7 @@ from typing import Any
 from tornado import gen
 from tornado.iostream import IOStream, StreamClosedError
 
-from kiel.http_proxy import CHECK_CREDENTIALS, Proxy, ProxyError
+from kiel.net.http_proxy import CHECK_CREDENTIALS, Proxy, ProxyError
 
 # The longest user, password or host name
 MAX_FIELD_BYTES = 255

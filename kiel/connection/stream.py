@@ -15,8 +15,8 @@ lazy import socket
 
 from tornado import ioloop, iostream
 
-from kiel import clock
 from kiel.protocol import records
+from kiel.runtime import clock
 lazy from kiel.protocol.conversation import Conversation
 
 # A frame between these sizes gets its own buffer, which avoids copying it. A larger frame is not allocated before its

@@ -2,7 +2,7 @@
 import ssl
 
 from kiel import settings
-from kiel.certificates.contexts import OPTIONS, context, current
+from kiel.net.certificates.contexts import OPTIONS, context, current
 
 __all__ = ["HUNG_UP", "NOT_TLS", "OPTIONS", "context", "current", "explain"]
 

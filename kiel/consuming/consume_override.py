@@ -18,12 +18,12 @@ from typing import Any, NamedTuple
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import callback_errors, escaping, futures
 from kiel.exc import UsageError
+from kiel.runtime import callback_errors, escaping, futures
 lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.consume_call import CallArguments
 lazy from kiel.consuming.consumer_interface import Consumer
-lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.consuming.partitions.partition import PartitionReader
 lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)

@@ -10,10 +10,10 @@ from kiel.cluster.client_interface import Client
 lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.batch_tracker import DeliveredBatch
 lazy from kiel.consuming.consume_call import CallArguments
-lazy from kiel.consuming.delivery import Delivery
-lazy from kiel.consuming.handover import Handover
-lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.consuming.fetching.delivery import Delivery
+lazy from kiel.consuming.partitions.partition import PartitionReader
 lazy from kiel.metrics.latency_histograms import LatencyHistograms
+lazy from kiel.runtime.handover import Handover
 
 
 class AnyConsumer(Client, Protocol):

@@ -1,6 +1,6 @@
 """Lets a consumer and its transactions recognize the handler of a ``consume_until_closed`` loop."""
 
-from kiel import callback_scope
+from kiel.runtime import callback_scope
 lazy from kiel.consuming.consumer_interface import LoopBatch
 
 

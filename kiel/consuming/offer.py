@@ -15,9 +15,9 @@ from collections.abc import Iterator
 from operator import length_hint
 from typing import Any
 
-from kiel.consuming import task_watch
 from kiel.consuming.batch_list import Batch, Progress
-from kiel.consuming.task_watch import CANCELLED, FAILED, RUNNING, TaskWatch
+from kiel.runtime import task_watch
+from kiel.runtime.task_watch import CANCELLED, FAILED, RUNNING, TaskWatch
 
 # The number of lists of one batch that the application may discard unused before kiel warns
 MAX_DISCARDED = 3

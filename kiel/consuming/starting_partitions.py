@@ -9,12 +9,12 @@ lazy import datetime
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import futures
 from kiel.consuming.subclass_overrides import SLOW_SECONDS
-lazy from kiel.background_tasks import BackgroundTasks
+from kiel.runtime import futures
 lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.consumer_interface import Consumer
-lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.consuming.partitions.partition import PartitionReader
+lazy from kiel.runtime.background_tasks import BackgroundTasks
 lazy from kiel.type_aliases import TP
 
 type Start = int | datetime.datetime | datetime.timedelta | None

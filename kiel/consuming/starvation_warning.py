@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable
 
-from kiel import clock, escaping
-from kiel.log_once import LogOnce
-lazy from kiel.consuming.fetcher import Fetcher
+from kiel.runtime import clock, escaping
+from kiel.runtime.log_once import LogOnce
+lazy from kiel.consuming.fetching.fetcher import Fetcher
 
 log = escaping.logger(__name__)
 

@@ -1,6 +1,6 @@
 """What a group has to tell the application, at a pace that an application which goes on whatever it hears can bear."""
 
-from kiel.stored_errors import reset_traceback
+from kiel.runtime.stored_errors import reset_traceback
 
 # The same error is told again no sooner than this.
 AGAIN_SECONDS = 1.0

@@ -10,7 +10,7 @@ rebalance callbacks. After a first ``lag(topic)``, kiel looks up that topic's en
 
 from collections.abc import Callable, Iterable
 
-from kiel import clock
+from kiel.runtime import clock
 lazy from kiel.coordination.group_context import GroupContext
 
 

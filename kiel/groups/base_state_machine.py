@@ -12,8 +12,8 @@ from typing import Self
 from kiel.exc import BrokerConnectionError, BrokerError, RebalanceError
 from kiel.groups import verdict
 from kiel.groups.actions import Note, Revoke, Tell, Warn
-from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol import errors
+from kiel.runtime.log_once import WARN_AFTER_SECONDS
 lazy from kiel.groups import events
 lazy from kiel.groups.actions import (
     Assign,

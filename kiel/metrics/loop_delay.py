@@ -6,8 +6,8 @@ from typing import Any
 
 lazy from tornado.ioloop import IOLoop
 
-from kiel import clock
 from kiel.metrics.latency_histograms import Histogram
+from kiel.runtime import clock
 
 LOOK_SECONDS = 0.1
 # Sampling stops after this long without a reader, to avoid needless wakeups.

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sized
 
 from tornado.ioloop import IOLoop
 
-lazy from kiel.futures import Bell
+lazy from kiel.runtime.futures import Bell
 
 # produce() calls can refill the line within an iteration, so the first round may be the only one per response.
 FIRST_ROUND = 64

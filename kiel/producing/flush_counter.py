@@ -3,7 +3,7 @@
 from collections.abc import Generator
 from typing import Any
 
-from kiel import clock, futures
+from kiel.runtime import clock, futures
 
 
 class FlushCounter:

@@ -2,11 +2,11 @@
 import collections
 from asyncio import InvalidStateError
 
-from kiel import clock, escaping, futures
 from kiel.exc import ProduceError, TransactionAbortedError, error_name, partition_name
-from kiel.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.producing.flush_counter import FlushCounter
 from kiel.producing.unseen_failures import UnseenFailures
+from kiel.runtime import clock, escaping, futures
+from kiel.runtime.log_once import INTERVAL_SECONDS, LogOnce
 
 log = escaping.logger(__name__)
 

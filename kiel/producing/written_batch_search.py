@@ -9,13 +9,13 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import futures
 from kiel.exc import KielError, UncertainError
 from kiel.producing.batch_completion import ACKNOWLEDGED, FAILED, NO_TIMESTAMP, RETRIABLE, Result
 from kiel.producing.batching import may_pass
 from kiel.protocol import errors, records
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic
 from kiel.protocol.records.batch import APPEND_TIME
+from kiel.runtime import futures
 lazy from kiel.producing.batch import Batch
 lazy from kiel.producing.producer_interface import Producer
 lazy from kiel.protocol.fetch import FetchResponse

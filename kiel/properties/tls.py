@@ -5,9 +5,9 @@ import ssl
 from typing import Any
 
 from kiel import config_file_reader, settings
-from kiel.certificates import key_stores
-from kiel.certificates.loader import PEM_LIMIT_MIB, PEM_MARKER, decode_pem
 from kiel.exc import ConfigurationError
+from kiel.net.certificates import key_stores
+from kiel.net.certificates.loader import PEM_LIMIT_MIB, PEM_MARKER, decode_pem
 lazy from kiel.properties.property_file import Properties
 
 

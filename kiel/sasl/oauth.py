@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING
 
 from tornado import gen
 
-from kiel import callback_errors, futures, settings
+from kiel import settings
 from kiel.exc import AuthenticationError, ConfigurationError
+from kiel.runtime import callback_errors, futures
 from kiel.sasl.mechanism import LeasedToken, Mechanism
 from kiel.sasl.token_provider import TokenLease, describe_proxy
 from kiel.sasl.token_sources import TOKEN_SYNTAX, TokenError

@@ -4,7 +4,7 @@ import decimal
 import re
 from typing import Any
 
-from kiel.clients.record_serialization import loads_utf8
+from kiel.serde.record_serialization import loads_utf8
 
 # A float keeps 15 digits, and exponents of two digits.
 _LONG_NUMBER = re.compile(rb"[\d.]{17}|\d[eE][-+]?\d{3}")

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable
 from typing import Any, overload
 from urllib.parse import unquote
 
-from kiel import escaping, libraries, settings
-from kiel.clients.record_serialization import from_json
+from kiel import libraries, settings
+from kiel.runtime import escaping
 from kiel.schemas import model_adapters
 from kiel.schemas.base_format import (
     Format,
@@ -26,6 +26,7 @@ from kiel.schemas.base_format import (
 from kiel.schemas.model_introspection import child_of, layout_of
 from kiel.schemas.registry import Registry, ResolvedSchema
 from kiel.schemas.wire_format import Headers
+from kiel.serde.record_serialization import from_json
 
 log = escaping.logger(__name__)
 

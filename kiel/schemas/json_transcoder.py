@@ -5,7 +5,6 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from kiel.clients.record_serialization import from_json
 from kiel.exc import SchemaError
 from kiel.schemas import exact_json, json_comments, json_formats, model_adapters
 from kiel.schemas.avro import json_representation, reading, value_checks
@@ -13,6 +12,7 @@ from kiel.schemas.avro.schema import PRIMITIVES, AvroSchema
 from kiel.schemas.avro.unions import AmbiguousValue
 from kiel.schemas.base_format import Read, RegistryFormat, Write
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
+from kiel.serde.record_serialization import from_json
 
 # Where a text comes from
 JSON = "json"

@@ -10,9 +10,9 @@ import random
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Any
 
-from kiel import backoff, clock, futures
 from kiel.exc import KielError, SchemaError, SchemaMismatchError
-from kiel.serde_interface import NotReady
+from kiel.runtime import backoff, clock, futures
+from kiel.serde.interface import NotReady
 
 FIRST_BACKOFF_SECONDS = 0.1
 MAX_BACKOFF_SECONDS = 5.0

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from kiel import escaping
 from kiel.exc import SchemaError
-from kiel.log_once import LogOnce
+from kiel.runtime import escaping
+from kiel.runtime.log_once import LogOnce
 from kiel.schemas.lookup_cache import NotRegistered
 
 log = escaping.logger(__name__)

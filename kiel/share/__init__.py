@@ -1,1 +1,1 @@
-"""Share groups (KIP-932): acquiring, renewing and acknowledging individual records."""
+"""ShareConsumer and share groups (KIP-932): acquiring, renewing and acknowledging individual records."""

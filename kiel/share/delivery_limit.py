@@ -5,13 +5,13 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock, escaping
 from kiel.exc import KielError
 from kiel.protocol import errors
 from kiel.protocol.describe_configs import all_configs_request
+from kiel.runtime import clock, escaping
 from kiel.share.group_configs import GROUP, Configs
 from kiel.share.session_handler import is_retriable_error
-lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.runtime.background_tasks import BackgroundTasks
 lazy from kiel.share.consumer_interface import ShareConsumer
 
 log = escaping.logger(__name__)

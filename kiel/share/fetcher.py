@@ -13,10 +13,10 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from kiel import clock, escaping, futures
 from kiel.coordination.error_pacing import ErrorPacing
 from kiel.exc import BrokerError, ConfigurationError, DecompressionLimitError, ProtocolError, RecordError
-from kiel.log_once import INTERVAL_SECONDS, LogOnce
+from kiel.runtime import clock, escaping, futures
+from kiel.runtime.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.share.delivery_limit import DeliveryLimit
 from kiel.share.fetch_plan import STALLED_SECONDS, FetchPlan
 from kiel.share.lock_tracker import FAILED, HELD, OUTCOMES, RELEASE, Acks, Acquisition, LockTracker, SharePartition
@@ -24,7 +24,7 @@ from kiel.share.record_decoder import RecordSlice, ShareRecordDecoder
 from kiel.share.session import ShareSession
 from kiel.share.session_handler import ShareSessionHandler
 from kiel.type_aliases import TP
-lazy from kiel.background_tasks import BackgroundTasks
+lazy from kiel.runtime.background_tasks import BackgroundTasks
 lazy from kiel.share.consumer_interface import ShareConsumer
 
 log = escaping.logger(__name__)

@@ -14,9 +14,7 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock, escaping
 from kiel.exc import AuthorizationError, ConfigurationError, DeadlineError, KielError
-from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.describe_configs import all_configs_request
 from kiel.protocol.incremental_alter_configs import (
@@ -24,11 +22,13 @@ from kiel.protocol.incremental_alter_configs import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
+from kiel.runtime import clock, escaping
+from kiel.runtime.log_once import LogOnce
 from kiel.share.session_handler import is_retriable_error
-lazy from kiel.background_tasks import BackgroundTasks
 lazy from kiel.protocol.describe_configs import DescribeConfigsResourceResult, DescribeConfigsResponse
 lazy from kiel.protocol.incremental_alter_configs import IncrementalAlterConfigsResponse
 lazy from kiel.protocol.schema import Request
+lazy from kiel.runtime.background_tasks import BackgroundTasks
 lazy from kiel.share.consumer_interface import ShareConsumer
 
 log = escaping.logger(__name__)

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from itertools import repeat
 from typing import Any, NamedTuple
 
-from kiel.consuming.decoding_errors import INTERRUPTS, UNREADABLE, decoding_error
-from kiel.consuming.partition import TIMESTAMP_TYPES
+from kiel.consuming.partitions.decoding_errors import INTERRUPTS, UNREADABLE, decoding_error
+from kiel.consuming.partitions.partition import TIMESTAMP_TYPES
 from kiel.exc import RecordError
 from kiel.protocol import records
 from kiel.protocol.records.pure import Columns

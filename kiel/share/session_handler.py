@@ -9,11 +9,11 @@ from typing import Any
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import clock, futures
 from kiel.connection.pending_requests import MAX_THROTTLE_SECONDS
 from kiel.exc import BrokerConnectionError, BrokerError, KielError, ProtocolError
-from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol import errors
+from kiel.runtime import clock, futures
+from kiel.runtime.log_once import WARN_AFTER_SECONDS
 from kiel.share.lock_tracker import AckRange, Acks, LockTracker, SharePartition
 from kiel.share.record_decoder import ShareRecordDecoder
 from kiel.share.session import ShareSession

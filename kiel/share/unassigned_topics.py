@@ -8,11 +8,11 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock, escaping
 from kiel.cluster.remedies import SHARE_STATE
 from kiel.coordination.offsets import LANE
 from kiel.exc import KielError
 from kiel.protocol.share_group_describe import ShareGroupDescribeRequest
+from kiel.runtime import clock, escaping
 lazy from kiel.share.member import ShareContext
 
 log = escaping.logger(__name__)

@@ -7,7 +7,7 @@ from tornado import gen
 lazy from tornado.concurrent import Future
 lazy from tornado.httpserver import HTTPServer
 
-from kiel import clock
+from kiel.runtime import clock
 
 POLL_SECONDS = 0.05
 

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from kiel.signals import STOP_SIGNALS, install_restarting
+from kiel.runtime.signals import STOP_SIGNALS, install_restarting
 
 _active: list[ChildSignals] = []
 _forking = threading.local()  # ``blocked`` has the signals that kiel has blocked for this thread's fork

@@ -8,8 +8,8 @@ from typing import Any
 from tornado import ioloop, process
 from tornado.concurrent import Future
 
-from kiel import clock, signals
-from kiel.loop_affinity import original_parent_id
+from kiel.runtime import clock, signals
+from kiel.runtime.loop_affinity import original_parent_id
 from kiel.shutdown.child_signals import ChildSignals
 from kiel.shutdown.sigterm_repeats import SigtermRepeats
 

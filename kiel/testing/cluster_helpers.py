@@ -13,15 +13,17 @@ lazy from datetime import datetime
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import awaitable_results, clock, futures, serde_interface, settings
-from kiel.clients.record_serialization import from_json, serialized, to_json
-from kiel.clients.record_timestamps import copied_timestamp, record_timestamp
-from kiel.clients.serde_arguments import check_deserializer, check_serializer
+from kiel import settings
 from kiel.exc import ConfigurationError, DeadlineError, DeserializationError, SchemaError, UsageError
-from kiel.producing import partitioner
 from kiel.producing.produce_many import check_messages, with_first_checked
+from kiel.producing.record_timestamps import copied_timestamp, record_timestamp
 from kiel.protocol.records import to_headers
 from kiel.protocol.records.chosen import keyed
+from kiel.runtime import awaitable_results, clock, futures
+from kiel.serde import interface as serde_interface
+from kiel.serde.keys import encode_key
+from kiel.serde.record_serialization import from_json, serialized, to_json
+from kiel.serde.serde_arguments import check_deserializer, check_serializer
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.state.errors import ApiError
 lazy import kiel
@@ -315,7 +317,7 @@ def _encode(
             key = _serialize(key, key_serializer, topic, True)
         return (
             int(time.time() * 1000) if timestamp is None else record_timestamp(timestamp),
-            None if key is None else partitioner.encode_key(key)[0],
+            None if key is None else encode_key(key)[0],
             None if message is None else _serialize(message, serializer, topic, False),
             _checked_headers(headers) or None,
         )

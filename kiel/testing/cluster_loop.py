@@ -8,8 +8,8 @@ from typing import Any
 from tornado import gen
 from tornado.ioloop import IOLoop
 
-from kiel import awaitable_results, clock, futures, loop_affinity
 from kiel.exc import UsageError
+from kiel.runtime import awaitable_results, clock, futures, loop_affinity
 
 
 @gen.coroutine

@@ -9,8 +9,8 @@ from tornado import gen
 from tornado.concurrent import is_future
 lazy from tornado.iostream import IOStream
 
-from kiel import clock, futures
 from kiel.exc import KielError
+from kiel.runtime import clock, futures
 from kiel.testing import apis, framing, names
 from kiel.testing.apis.produce import CLOSE_CONNECTION
 from kiel.testing.port_reservation import reserve_port

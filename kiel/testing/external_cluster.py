@@ -12,10 +12,11 @@ from typing import Any
 from tornado import gen, locks
 
 import kiel
-from kiel import clock, escaping, futures, settings
-from kiel.clients.record_timestamps import copied_timestamp
+from kiel import settings
 from kiel.exc import BrokerError, DeadlineError, ProduceError, RecordTooLargeError, UnsupportedVersionError, UsageError
+from kiel.producing.record_timestamps import copied_timestamp
 from kiel.protocol import errors
+from kiel.runtime import clock, escaping, futures
 from kiel.testing.cluster_helpers import POLL_SECONDS, ClusterHelpers
 from kiel.testing.cluster_loop import LoopThread
 from kiel.testing.embedded import EmbeddedCluster

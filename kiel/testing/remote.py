@@ -10,7 +10,7 @@ import time
 from typing import TYPE_CHECKING
 
 from kiel.exc import ConfigurationError, KielError
-from kiel.signals import STOP_SIGNALS
+from kiel.runtime.signals import STOP_SIGNALS
 from kiel.testing.embedded import EmbeddedCluster
 from kiel.testing.state.broker_configs import parse_assignments
 

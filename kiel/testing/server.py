@@ -11,8 +11,8 @@ lazy import ssl
 from tornado import gen, iostream, locks, netutil, tcpserver
 from tornado.ioloop import IOLoop
 
-from kiel import escaping
 from kiel.exc import ProtocolError
+from kiel.runtime import escaping
 from kiel.testing import apis, framing
 from kiel.testing.state.broker_configs import BROKER
 from kiel.testing.state.cluster import BrokerNode

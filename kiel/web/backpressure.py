@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Any
 
 from tornado import web
 
-from kiel import escaping
 from kiel.exc import BufferFullError, ProduceError, TransactionAbortedError
 from kiel.producing.batching import may_pass
+from kiel.runtime import escaping
 
 log = escaping.logger(__name__)
 

@@ -4,10 +4,10 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Protocol
 
 from kiel import settings
-from kiel.clients.blocking import BlockingProducer
+from kiel.blocking import BlockingProducer
 from kiel.clients.client import Client
-from kiel.clients.table import Table
 from kiel.exc import ConfigurationError
+from kiel.table import Table
 from kiel.web.stream.topic_stream import TopicStream
 
 type ClientOrStream = Client | Table[Any, Any] | TopicStream

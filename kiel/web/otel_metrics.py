@@ -9,13 +9,14 @@ from typing import Any
 
 from tornado import ioloop
 
-from kiel import __version__, escaping, futures, libraries, loop_affinity
-from kiel.clients import internal_api
+from kiel import __version__, libraries
 from kiel.clients.client import Client
-from kiel.log_once import LogOnce
+from kiel.clients.internal import internal_api
 from kiel.metrics import loop_delay
 from kiel.metrics.latency_histograms import BOUNDS
 from kiel.protocol.chunked_decoder import finish
+from kiel.runtime import escaping, futures, loop_affinity
+from kiel.runtime.log_once import LogOnce
 from kiel.web import metric_collector
 from kiel.web.client_list_validation import ClientLike, ClientOrStream, client_list
 from kiel.web.metric_collector import COUNTER, HISTOGRAM, INSTRUMENTS, LOOP_DELAY, Attributes, Instrument, Sample

@@ -7,7 +7,8 @@ from typing import Any
 
 from tornado import iostream, web
 
-from kiel import clock, constants, futures, libraries
+from kiel import constants, libraries
+from kiel.runtime import clock, futures
 from kiel.web import metric_collector
 from kiel.web.client_list_validation import ClientLike, ClientOrStream, client_list
 from kiel.web.metric_collector import COUNTER, HISTOGRAM, Instrument, Sample

@@ -17,9 +17,10 @@ from kazoo.exceptions import (
 )
 from tornado import gen
 
-from kiel import awaitable_results, callback_errors, clock, escaping, futures, loop_affinity, settings
+from kiel import settings
 from kiel.exc import AllocationError, ClosedError, ConfigurationError, KielError, UsageError, ZooKeeperError
-from kiel.log_once import LogOnce
+from kiel.runtime import awaitable_results, callback_errors, clock, escaping, futures, loop_affinity
+from kiel.runtime.log_once import LogOnce
 from kiel.zookeeper import shared_parents, shares
 from kiel.zookeeper.allocator_states import JOINING, READ_DUE, TRANSITIONS
 from kiel.zookeeper.group_assignment import GroupAssignment

@@ -17,7 +17,7 @@ from kazoo.protocol.states import KeeperState
 from tornado import ioloop
 from tornado.concurrent import Future
 
-from kiel import clock, escaping, futures
+from kiel.runtime import clock, escaping, futures
 from kiel.zookeeper.poll_handler import PollHandler
 
 if TYPE_CHECKING:

@@ -17,8 +17,8 @@ from kazoo.exceptions import (
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import clock, futures
 from kiel.exc import ClosedError, ConfigurationError, KielError, ZooKeeperError
+from kiel.runtime import clock, futures
 from kiel.zookeeper import shares
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.group_pause import PAUSED

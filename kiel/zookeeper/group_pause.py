@@ -16,7 +16,7 @@ from typing import Any
 from kazoo.exceptions import NodeExistsError, NoNodeError
 from tornado import gen
 
-from kiel import escaping, futures
+from kiel.runtime import escaping, futures
 lazy from kiel.zookeeper.link import Link
 
 log = escaping.logger(__name__)

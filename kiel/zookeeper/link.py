@@ -2,8 +2,8 @@
 from kazoo.client import KazooState
 from tornado import gen, ioloop
 
-from kiel import clock, escaping, futures
-from kiel.log_once import LogOnce
+from kiel.runtime import clock, escaping, futures
+from kiel.runtime.log_once import LogOnce
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.session import DOUBT_SECONDS, Session
 from kiel.zookeeper.session_heartbeat import SessionHeartbeat

@@ -6,7 +6,7 @@ from typing import Any
 from kazoo.exceptions import KazooException, NoAuthError, NoNodeError, NotEmptyError
 from tornado import gen
 
-from kiel import escaping
+from kiel.runtime import escaping
 lazy from kiel.zookeeper.link import Link
 
 log = escaping.logger(__name__)

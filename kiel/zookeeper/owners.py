@@ -4,7 +4,7 @@ import functools
 from kazoo.exceptions import KazooException, NodeExistsError, NoNodeError
 from tornado import gen, ioloop, locks
 
-from kiel import clock
+from kiel.runtime import clock
 
 # What becomes free within so long is told in one go: partitions change hands by the thousand.
 TOGETHER_SECONDS = 0.02

@@ -6,7 +6,7 @@ import uuid
 from kazoo.exceptions import KazooException, NodeExistsError, NoNodeError
 from tornado import gen
 
-from kiel import futures
+from kiel.runtime import futures
 from kiel.zookeeper.group_pause import PAUSED
 from kiel.zookeeper.size_limited_writer import SizeLimitedWriter
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from kazoo.exceptions import NodeExistsError, NoNodeError, NotEmptyError
 
-from kiel import futures
+from kiel.runtime import futures
 from kiel.zookeeper.group_inspector import GroupInspector
 from kiel.zookeeper.group_pause import PAUSED, PauseLock
 from kiel.zookeeper.validation import check_name

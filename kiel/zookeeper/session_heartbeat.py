@@ -14,7 +14,7 @@ from kazoo.exceptions import BadVersionError, NoNodeError
 from tornado import ioloop
 from tornado.concurrent import Future
 
-from kiel import clock, futures
+from kiel.runtime import clock, futures
 from kiel.zookeeper.party import NO_VERSION
 lazy from kiel.zookeeper.bridge import Response
 lazy from kiel.zookeeper.link import Link

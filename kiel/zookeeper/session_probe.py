@@ -18,7 +18,7 @@ from kazoo.exceptions import NoNodeError
 from tornado import ioloop
 lazy from tornado.concurrent import Future
 
-from kiel import clock
+from kiel.runtime import clock
 from kiel.zookeeper.bridge import Bridge
 from kiel.zookeeper.party import NO_VERSION
 

@@ -6,8 +6,8 @@ from kazoo.exceptions import BadVersionError, NodeExistsError, NoNodeError
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import futures
 from kiel.exc import ZooKeeperError
+from kiel.runtime import futures
 from kiel.zookeeper import shares
 from kiel.zookeeper.size_limited_writer import SizeLimitedWriter
 

@@ -4,8 +4,9 @@ import itertools
 import reprlib
 from typing import TYPE_CHECKING
 
-from kiel import awaitable_results, callback_errors, settings
+from kiel import settings
 from kiel.exc import AllocationError, ConfigurationError
+from kiel.runtime import awaitable_results, callback_errors
 
 if TYPE_CHECKING:
     from typing import Dict, List, Sequence  # noqa: F401

@@ -5,9 +5,9 @@ from typing import Any
 from kazoo.exceptions import ConnectionClosedError, ConnectionLoss
 from tornado import gen
 
-from kiel import clock, escaping
 from kiel.exc import ZooKeeperError
-from kiel.log_once import LogOnce
+from kiel.runtime import clock, escaping
+from kiel.runtime.log_once import LogOnce
 lazy from kiel.zookeeper.link import Link
 
 log = escaping.logger(__name__)

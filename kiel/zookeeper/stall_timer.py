@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 from tornado import ioloop
 
-from kiel import clock
-from kiel.log_once import WARN_AFTER_SECONDS
+from kiel.runtime import clock
+from kiel.runtime.log_once import WARN_AFTER_SECONDS
 
 # Stalled time is forgiven at this rate while the member runs, so brief and rare pauses never add up.
 RECOVERY_RATE = 0.25

@@ -8,9 +8,10 @@ from typing import Any
 
 from kazoo.hosts import collect_hosts
 
-from kiel import escaping, settings
+from kiel import settings
 from kiel.exc import ConfigurationError, UsageError
-from kiel.log_once import warn_of_mistake
+from kiel.runtime import escaping
+from kiel.runtime.log_once import warn_of_mistake
 lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)

@@ -22,7 +22,7 @@ def cluster(method):
 BROKERS = %r
 producer = kiel.BlockingProducer(BROKERS, linger_ms=100000)
 # A busy machine must not run into this timeout.
-kiel.clients.blocking.process_hooks.EXIT_TIMEOUT_MS = 30000
+kiel.blocking.process_hooks.EXIT_TIMEOUT_MS = 30000
 """
 
 

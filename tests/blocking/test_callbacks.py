@@ -11,7 +11,7 @@ import time
 import pytest
 
 import kiel
-from kiel.clients.blocking import log_queue, record_future
+from kiel.blocking import log_queue, record_future
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.embedded

@@ -6,7 +6,7 @@ import threading
 import pytest
 
 import kiel
-from kiel.clients.blocking.producer_thread import RECORDS_PER_ITERATION
+from kiel.blocking.producer_thread import RECORDS_PER_ITERATION
 from tests.support.waiting import block_until
 
 pytestmark = pytest.mark.embedded

@@ -155,7 +155,7 @@ def test_gunicorn_gevent_worker_produces_with_tls_and_oauth(tmp_path, logbook, o
 def test_thread_that_is_busy_during_patching_keeps_working(library):
     require(library)
     source = """
-from kiel.clients.blocking.threads import Latch, Worker
+from kiel.blocking.threads import Latch, Worker
 
 started, patched, continued = Latch(), Latch(), Latch()
 worker = Worker("worker")

@@ -93,7 +93,7 @@ def test_fork_waits_for_a_dns_lookup(cluster):
 def test_fork_proceeds_with_a_warning_if_a_dns_lookup_hangs(cluster):
     source = """
         import logging, socket, threading
-        from kiel.clients.blocking import process_hooks
+        from kiel.blocking import process_hooks
         logging.basicConfig()
         process_hooks.FORK_TIMEOUT_SECONDS = 0.1
         entered, forked, look_up = threading.Event(), threading.Event(), socket.getaddrinfo
@@ -129,7 +129,7 @@ def test_flush_at_exit_can_still_resolve_host_names(cluster):
 
 
 def test_exit_logs_unsent_records(refusing_address):
-    source = 'kiel.clients.blocking.process_hooks.EXIT_TIMEOUT_MS = 100; producer.produce("orders", 1)'
+    source = 'kiel.blocking.process_hooks.EXIT_TIMEOUT_MS = 100; producer.produce("orders", 1)'
     assert "exiting: 1 records were not acknowledged" in run_script(refusing_address, source)[1]
 
 

@@ -15,9 +15,9 @@ import pytest
 from tornado.ioloop import IOLoop
 
 import kiel
-from kiel.clients import blocking
-from kiel.clients.blocking import producer_thread
-from kiel.clients.blocking.record_future import RecordFuture
+from kiel import blocking
+from kiel.blocking import producer_thread
+from kiel.blocking.record_future import RecordFuture
 from kiel.web import check_health, instrument
 from tests.support.waiting import block_until
 
@@ -248,10 +248,12 @@ def test_delivery_timeout_includes_the_wait_for_the_first_connection(cluster, lo
     cluster.broker_down()
     cluster.set_leader("orders", 0, None)
     with kiel.BlockingProducer(cluster.brokers, delivery_timeout_ms=100000) as producer:
-        now = kiel.clock.now
+        now = kiel.runtime.clock.now
         with monkeypatch.context() as patch:
             # The call was made 99 seconds ago.
-            patch.setattr(producer_thread, "clock", type("Clock", (), dict(vars(kiel.clock), now=lambda: now() - 99)))
+            patch.setattr(
+                producer_thread, "clock", type("Clock", (), dict(vars(kiel.runtime.clock), now=lambda: now() - 99))
+            )
             sent = producer.produce("orders", 1)
         cluster.broker_up()
         assert isinstance(sent.exception(50).cause, kiel.DeadlineError)

@@ -23,10 +23,10 @@ pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 COUNT = 20
 
 PRODUCER = """
-import kiel.clients.blocking.process_hooks
+import kiel.blocking.process_hooks
 
 # A busy machine must not run into this timeout.
-kiel.clients.blocking.process_hooks.EXIT_TIMEOUT_MS = 60000
+kiel.blocking.process_hooks.EXIT_TIMEOUT_MS = 60000
 producer = kiel.BlockingProducer(%r, linger_ms=100000)
 """
 

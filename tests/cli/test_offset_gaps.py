@@ -5,7 +5,7 @@ import logging
 
 import pytest
 
-from kiel.consuming import open_transactions
+from kiel.consuming.fetching import open_transactions
 from tests.support.commands import produce_raw_records
 from tests.support.waiting import block_until
 

@@ -6,7 +6,7 @@ import json
 import pytest
 
 import kiel
-from kiel.processing import retry_consumer
+from kiel.handlers.process import retry_consumer
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
 from tests.support.processing_helpers import REAL_CONSUMER_DEFAULTS

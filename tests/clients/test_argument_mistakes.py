@@ -15,11 +15,10 @@ import pydantic
 import pytest
 
 import kiel
-from kiel import log_once
-from kiel.clients import times
-from kiel.clients.record_serialization import serialized, to_json
-from kiel.clients.record_timestamps import copied_timestamp, record_timestamp
+from kiel.producing.record_timestamps import copied_timestamp, record_timestamp
 from kiel.protocol.records import conversion, to_headers
+from kiel.runtime import log_once, times
+from kiel.serde.record_serialization import serialized, to_json
 from tests.support.schemas import nested_message
 
 NOW = 1767225600

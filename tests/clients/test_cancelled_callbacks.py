@@ -9,8 +9,8 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel.background_tasks import BackgroundTasks
 from kiel.protocol.metadata import MetadataRequest
+from kiel.runtime.background_tasks import BackgroundTasks
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import grouped_member_of, member_of
 from tests.support.waiting import until

@@ -9,7 +9,7 @@ from tornado import gen
 from tornado.ioloop import IOLoop
 
 import kiel
-from kiel import Producer, SingleConsumer, clock, futures
+from kiel import Producer, SingleConsumer
 from kiel.clients.client import Client
 from kiel.cluster.cluster import REFRESHES_PER_SECOND
 from kiel.exc import (
@@ -27,6 +27,7 @@ from kiel.exc import (
 from kiel.protocol.init_producer_id import InitProducerIdRequest
 from kiel.protocol.list_offsets import ListOffsetsPartition, ListOffsetsTopic, OffsetRequest
 from kiel.protocol.produce import ProduceRequest
+from kiel.runtime import clock, futures
 from tests.support import scripted
 from tests.support.loop import on_loop
 from tests.support.scripted import Body, Error, Frame, HangUp, Late, Never, ScriptedBroker, ScriptedCluster, WrongId

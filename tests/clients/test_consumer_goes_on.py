@@ -6,7 +6,7 @@ import pytest
 from tornado import gen
 
 from kiel import AuthorizationError, KielError, SingleConsumer, UnknownTopicError, UsageError
-from kiel.consuming.delivery import Delivery
+from kiel.consuming.fetching.delivery import Delivery
 from kiel.protocol.fetch import FetchResponse
 from tests.support.batches import batch
 from tests.support.clients import consumer_of

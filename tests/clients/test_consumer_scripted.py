@@ -663,7 +663,7 @@ def test_what_is_fetched_ahead_is_bounded():
 @pytest.mark.parametrize("max_bytes, asked_for", [(2 ** 20, 2 ** 21), (2 ** 22, 2 ** 22)])
 @on_loop()
 def test_responses_are_not_so_large_that_reading_one_holds_the_loop(max_bytes, asked_for, monkeypatch):
-    monkeypatch.setattr("kiel.consuming.fetch_requests.HIGH_LATENCY_SECONDS", 1)
+    monkeypatch.setattr("kiel.consuming.fetching.fetch_requests.HIGH_LATENCY_SECONDS", 1)
     with ScriptedBroker() as broker:
         broker.topics = {"t": {number: 1 for number in range(32)}}
         consumer = yield impatient(broker, max_bytes=max_bytes)

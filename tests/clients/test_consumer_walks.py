@@ -4,7 +4,7 @@ import random
 import pytest
 from tornado import gen
 
-from kiel import clock
+from kiel.runtime import clock
 from tests.support import scripted
 from tests.support.batches import batch
 from tests.support.clients import consumer_of

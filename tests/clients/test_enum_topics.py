@@ -5,9 +5,9 @@ import enum
 import pytest
 
 import kiel
-from kiel.processing.failure_topic_names import check_template
+from kiel.handlers.failures.failure_topic_names import check_template
 from kiel.schemas import Avro, Registry
-from kiel.serde_interface import Serde
+from kiel.serde.interface import Serde
 from kiel.zookeeper import shares
 from tests.support.asyncio_loop import async_test
 from tests.support.waiting import until

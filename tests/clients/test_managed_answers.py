@@ -2,11 +2,12 @@
 import pytest
 from tornado import gen
 
-from kiel import CooperativeStickyProtocol, clock
+from kiel import CooperativeStickyProtocol
 from kiel.exc import AllocationError, RebalanceError
 from kiel.protocol.consumer_protocol import AssignedTopicPartitions, ConsumerProtocolAssignment
 from kiel.protocol.join_group import JoinGroupResponse, JoinGroupResponseMember
 from kiel.protocol.sync_group import SyncGroupResponse
+from kiel.runtime import clock
 from tests.support.clients import member_of
 from tests.support.group_scripts import (
     APIS,

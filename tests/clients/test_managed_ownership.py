@@ -5,8 +5,9 @@ import time
 import pytest
 from tornado import gen
 
-from kiel import CooperativeStickyProtocol, clock, constants
+from kiel import CooperativeStickyProtocol, constants
 from kiel.exc import CommitFailedError, NoOffsetsError, UsageError
+from kiel.runtime import clock
 from tests.support.clients import member_of
 from tests.support.consuming import Writer
 from tests.support.embedded import embedded_cluster

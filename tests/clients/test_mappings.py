@@ -9,9 +9,9 @@ import pytest
 
 import kiel
 from kiel import sasl
-from kiel.certificates import contexts
-from kiel.clients.record_serialization import to_json
+from kiel.net.certificates import contexts
 from kiel.sasl.oauth import extension_names
+from kiel.serde.record_serialization import to_json
 from kiel.testing import EmbeddedCluster
 from tests.support.asyncio_loop import async_test
 

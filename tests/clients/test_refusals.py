@@ -7,9 +7,9 @@ import itertools
 import pytest
 
 import kiel
-from kiel import clock
 from kiel.cluster.remedies import REMEDIES
 from kiel.protocol import errors, offset_fetch
+from kiel.runtime import clock
 from kiel.testing import EmbeddedCluster
 from kiel.web.metric_collector import underlying_client
 from tests.support.waiting import block_until, until

@@ -3,7 +3,7 @@ import pytest
 from tornado import gen
 
 from kiel import SingleConsumer
-from kiel.consuming import fetcher
+from kiel.consuming.fetching import fetcher
 from kiel.exc import ConfigurationError
 from tests.support.batches import batch
 from tests.support.clients import consumer_of

@@ -3,8 +3,9 @@ import pytest
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import AuthenticationError, ManagedConsumer, ProduceError, Producer, SingleConsumer, clock, futures
+from kiel import AuthenticationError, ManagedConsumer, ProduceError, Producer, SingleConsumer
 from kiel.exc import KielError
+from kiel.runtime import clock, futures
 from kiel.sasl import Plain
 from tests.support.accounts import Accounts
 from tests.support.certificates import Authority, server_context

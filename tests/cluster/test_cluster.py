@@ -5,7 +5,7 @@ import time
 import pytest
 from tornado import gen
 
-from kiel import futures, settings
+from kiel import settings
 from kiel.clients.single import SingleConsumer
 from kiel.cluster import Cluster, connection_pool
 from kiel.connection import Settings
@@ -22,6 +22,7 @@ from kiel.protocol import errors
 from kiel.protocol.coordinator import GroupCoordinatorRequest
 from kiel.protocol.metadata import MetadataRequest
 from kiel.protocol.produce import LeaderIdAndEpoch, NodeEndpoint
+from kiel.runtime import futures
 from tests.support import scripted
 from tests.support.loop import on_loop
 from tests.support.scripted import Body, Error, Frame, HangUp, Late, Never, ScriptedBroker, ScriptedCluster

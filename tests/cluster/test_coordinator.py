@@ -2,11 +2,11 @@
 
 from tornado import gen
 
-from kiel import clock
 from kiel.clients.client import Client
 from kiel.cluster import coordinator
 from kiel.exc import BrokerError, NoBrokersError
 from kiel.protocol.coordinator import GROUP, TRANSACTION
+from kiel.runtime import clock
 from tests.support.loop import on_loop
 from tests.support.scripted import Body, Error, Late, Never, ScriptedCluster
 from tests.support.waiting import failure

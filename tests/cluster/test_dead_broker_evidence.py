@@ -5,11 +5,11 @@ import time
 import pytest
 from tornado import gen
 
-from kiel import clock
 from kiel.exc import RequestTimeoutError
 from kiel.protocol.fetch import FetchRequest
 from kiel.protocol.heartbeat import HeartbeatRequest
 from kiel.protocol.join_group import JoinGroupRequest
+from kiel.runtime import clock
 from tests.cluster.test_cluster import asked, started
 from tests.support import scripted
 from tests.support.loop import on_loop

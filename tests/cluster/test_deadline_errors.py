@@ -5,7 +5,7 @@ import re
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from tests.support.clients import member_of
 from tests.support.group_scripts import scripted_group
 from tests.support.loop import on_loop

@@ -1,7 +1,7 @@
 """A topic or partition counts as deleted only if it stays missing from the metadata."""
 
-from kiel import clock
 from kiel.cluster.deletion_tracker import DELETED_AFTER_SECONDS, DeletionTracker
+from kiel.runtime import clock
 
 
 def test_topic_is_deleted_only_after_grace_period_and_newer_response(monkeypatch):

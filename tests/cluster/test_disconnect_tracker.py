@@ -4,9 +4,9 @@ import time
 
 import pytest
 
-from kiel import clock
 from kiel.cluster.disconnect_tracker import DisconnectTracker
 from kiel.exc import BrokerConnectionError, RequestTimeoutError
+from kiel.runtime import clock
 
 WARNING = "broker 1 has closed the connection instead of answering fetch requests"
 

@@ -6,13 +6,13 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel import clock
 from kiel.protocol import errors
 from kiel.protocol.delete_topics import DeleteTopicsRequest
 from kiel.protocol.heartbeat import HeartbeatRequest
 from kiel.protocol.incremental_alter_configs import IncrementalAlterConfigsRequest
 from kiel.protocol.metadata import OFFSETS_TOPIC
 from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitV0Request
+from kiel.runtime import clock
 from tests.cluster.test_cluster import started
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, KAFKA_0_11, Late, Never, ScriptedCluster

@@ -2,11 +2,11 @@
 
 import pytest
 
-from kiel import clock
 from kiel.cluster.refusal_tracker import RefusalTracker
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GroupCoordinatorRequest, GroupCoordinatorResponse
 from kiel.protocol.produce import PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse
+from kiel.runtime import clock
 
 REFUSED = errors.named("NOT_ENOUGH_REPLICAS").code
 WARNING = " has been refused for "

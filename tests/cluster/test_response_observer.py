@@ -3,7 +3,7 @@
 from tornado import gen
 
 from kiel.cluster.topic_naming import offset_request
-from kiel.log_once import WARN_AFTER_SECONDS
+from kiel.runtime.log_once import WARN_AFTER_SECONDS
 from tests.support.clients import consumer_of
 from tests.support.error_codes import code_of
 from tests.support.loop import on_loop

@@ -1,8 +1,8 @@
 """Cluster.topic() requests only the topics that callers wait for."""
 
-from kiel import clock
 from kiel.cluster.cluster import REFRESHES_PER_SECOND
 from kiel.exc import KielError, UnknownTopicError
+from kiel.runtime import clock
 from tests.cluster.test_cluster import asked, started
 from tests.support.loop import on_loop
 from tests.support.scripted import Late, ScriptedBroker

@@ -3,8 +3,8 @@
 import pytest
 
 import kiel
-from kiel import futures
 from kiel.connection import Settings, address_map, attempts, tls
+from kiel.runtime import futures
 from tests.support.certificates import Authority, server_context
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedBroker

@@ -10,10 +10,11 @@ from hypothesis import strategies as st
 from tornado import gen, iostream, netutil, tcpserver
 
 import kiel
-from kiel import cli, futures
+from kiel import cli
 from kiel.cli import options
 from kiel.connection import broker_proxy
-from kiel.http_proxy import ProxyError
+from kiel.net.http_proxy import ProxyError
+from kiel.runtime import futures
 from tests.support import secrets
 from tests.support.consulting import doctor
 from tests.support.loop import on_loop

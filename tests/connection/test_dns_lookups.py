@@ -8,7 +8,7 @@ import pytest
 from tornado import ioloop, netutil
 
 from kiel import NoBrokersError, Producer
-from kiel.clients import private_loop
+from kiel.runtime import private_loop
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import failure, until

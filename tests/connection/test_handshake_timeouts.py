@@ -6,9 +6,10 @@ import pytest
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import clock, connection
+from kiel import connection
 from kiel.connection import handshake
 from kiel.exc import RequestTimeoutError
+from kiel.runtime import clock
 from kiel.sasl import Mechanism, Plain
 from tests.connection.test_handshake import guarded
 from tests.support.loop import on_loop

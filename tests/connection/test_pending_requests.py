@@ -5,10 +5,10 @@ import time
 from tornado.concurrent import Future
 from tornado.ioloop import IOLoop
 
-from kiel import clock
 from kiel.connection import pending_requests
 from kiel.exc import RequestTimeoutError
 from kiel.protocol.fetch import FetchRequest
+from kiel.runtime import clock
 from tests.support.connections import connected, metadata_request
 from tests.support.loop import on_loop
 from tests.support.scripted import Late, Never, ScriptedBroker

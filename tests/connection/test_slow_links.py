@@ -6,10 +6,10 @@ import time
 import pytest
 from tornado import gen
 
-from kiel import clock
 from kiel.connection import tls
 from kiel.exc import RequestTimeoutError
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic
+from kiel.runtime import clock
 from tests.support.certificates import Authority, server_context
 from tests.support.clients import consumer_of
 from tests.support.connections import SETTINGS, connected, metadata_request

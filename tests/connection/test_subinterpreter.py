@@ -68,7 +68,7 @@ def test_unclosed_producer_is_flushed(brokers, kiel_cluster):
 
 def test_private_loop_resolves_names_while_another_loop_runs():
     body = """
-        from kiel.clients import private_loop
+        from kiel.runtime import private_loop
         from kiel.connection import reaching
 
         lookups = []

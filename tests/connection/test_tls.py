@@ -5,10 +5,11 @@ import ssl
 import pytest
 from tornado import gen
 
-from kiel import connection, futures
+from kiel import connection
 from kiel.connection import attempts, tls
 from kiel.exc import BrokerConnectionError, ConfigurationError, RequestTimeoutError
 from kiel.protocol.metadata import MetadataRequest
+from kiel.runtime import futures
 from kiel.sasl import Plain
 from tests.support import scripted
 from tests.support.accounts import Accounts

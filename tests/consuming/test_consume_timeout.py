@@ -2,7 +2,7 @@
 
 from kiel.consuming import consume_call
 from kiel.consuming.consume_call import MAX_READERS_PER_CHECK, ConsumeTimeout, FirstPollProgress
-from kiel.consuming.partition import FETCHES, POSITIONS
+from kiel.consuming.partitions.partition import FETCHES, POSITIONS
 
 
 class Clock:

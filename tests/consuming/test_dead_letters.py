@@ -7,7 +7,7 @@ import re
 import pytest
 
 import kiel
-from kiel.consuming.deserializer_holds import BAD_RECORD, OUTAGE, classify
+from kiel.consuming.fetching.deserializer_holds import BAD_RECORD, OUTAGE, classify
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import GROUP, member_of
 from tests.support.waiting import until

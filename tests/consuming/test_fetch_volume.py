@@ -6,7 +6,7 @@ import collections
 import pytest
 
 import kiel
-from kiel.consuming import fetch_requests
+from kiel.consuming.fetching import fetch_requests
 from tests.support.embedded import embedded_cluster
 from tests.support.waiting import until
 

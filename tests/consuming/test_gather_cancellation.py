@@ -5,8 +5,8 @@ import types
 
 import pytest
 
-from kiel.consuming import handover as handover_module
-from kiel.consuming.handover import Handover
+from kiel.runtime import handover as handover_module
+from kiel.runtime.handover import Handover
 
 
 @pytest.fixture(params=[True, False], ids=["recognized", "fallback"])

@@ -5,8 +5,8 @@ import os
 
 import pytest
 
-from kiel.consuming.delivery import GC_PAUSE_MIN_RECORDS, pause_gc, resume_gc
-from tests.consuming.test_delivery import delivery, filled, gather
+from kiel.consuming.fetching.delivery import GC_PAUSE_MIN_RECORDS, pause_gc, resume_gc
+from tests.consuming.fetching.test_delivery import delivery, filled, gather
 from tests.support.loop import on_loop
 
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from tests.support.embedded import embedded_cluster
 
 

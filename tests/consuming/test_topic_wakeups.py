@@ -2,7 +2,7 @@
 
 from tornado import gen
 
-from kiel.consuming.ready_partitions import TopicWakeups
+from kiel.consuming.partitions.ready_partitions import TopicWakeups
 from tests.support.loop import on_loop
 from tests.support.waiting import until
 

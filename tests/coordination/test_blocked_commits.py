@@ -6,7 +6,7 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from tests.support.clients import connected
 from tests.support.loop import on_loop
 from tests.support.relay import Relay

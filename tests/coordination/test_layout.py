@@ -1,4 +1,4 @@
-"""The packages of kiel/coordination/ stay apart. tests/test_house.py checks kiel's top-level packages."""
+"""The packages of kiel/coordination/ stay apart. tests/test_layers.py checks kiel's top-level packages."""
 
 import ast
 import os

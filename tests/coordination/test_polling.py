@@ -42,7 +42,7 @@ class Application(object):
         self.waits = self.holds = False
         self.said = []
         self.clock = Clock()
-        monkeypatch.setattr("kiel.clock.now", self.clock.now)
+        monkeypatch.setattr("kiel.runtime.clock.now", self.clock.now)
         # tests/clients covers the gate's periodic check, which needs a real member.
         monkeypatch.setattr("kiel.coordination.revocation_gate.GRACE_SECONDS", float("inf"))
         self.client = self

@@ -48,7 +48,7 @@ def process(consumer, handle):
 )
 def test_retained_partition_is_delivered_throughout_a_rebalance(options, read, monkeypatch):
     # No fetch times out, and a delay between two fetches would outlast the test.
-    monkeypatch.setattr("kiel.consuming.broker_loop.HELD_BACK_SECONDS", 3600)
+    monkeypatch.setattr("kiel.consuming.fetching.broker_loop.HELD_BACK_SECONDS", 3600)
     values = []
     numbers = itertools.count(6)
     readers = []

@@ -9,7 +9,7 @@ import pytest
 
 import kiel
 from kiel.cli.commands.group_skip import RequestStore, SkipCommand
-from kiel.processing import commit_metadata
+from kiel.handlers.tracker import commit_metadata
 from tests.support.clients import connected, member_of
 from tests.support.own_group import OwnOffsetsConsumer
 from tests.support.waiting import until

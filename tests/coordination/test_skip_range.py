@@ -9,11 +9,11 @@ import json
 import pytest
 
 import kiel
-from kiel import clock
 from kiel.cli.commands.group_skip import RangeSkipCommand, RequestStore
 from kiel.cli.commands.group_skip_range import RecordCopies
 from kiel.coordination.skips import range_messages
 from kiel.coordination.skips.range_grant import LEASE_SECONDS
+from kiel.runtime import clock
 from tests.support.clients import member_of
 from tests.support.skip_operator import Operator
 from tests.support.waiting import until

@@ -5,8 +5,8 @@ from tornado import gen
 from tornado.concurrent import Future
 
 import kiel
-from kiel import clock
 from kiel.coordination.skips import skip_channel
+from kiel.runtime import clock
 from kiel.testing import EmbeddedCluster
 from tests.support.clients import GROUP_OPTIONS, addresses_of, connected, consumer_of, member_of
 from tests.support.loop import on_loop

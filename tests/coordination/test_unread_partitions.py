@@ -2,8 +2,8 @@
 
 from types import SimpleNamespace
 
-from kiel import clock
 from kiel.coordination.zookeeper_groups.unread_partitions import CHECK_SECONDS, UnreadPartitions
+from kiel.runtime import clock
 
 
 def test_partitions_are_reported_once_members_stop_claiming(monkeypatch, logbook):

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 import kiel
-from kiel import clock
 from kiel.coordination.offsets import commit_tags
 from kiel.coordination.starts import group_start
+from kiel.runtime import clock
 from tests.support.asyncio_loop import async_test
 from tests.support.consuming import gathered
 from tests.support.embedded import embedded_cluster

@@ -27,7 +27,7 @@ def test_every_setting_is_declared_once_and_shown():
 
 
 def test_share_consumer_declares_every_setting():
-    names = {setting.name for setting in declared("kiel.clients.share") + declared("kiel.clients.client")}
+    names = {setting.name for setting in declared("kiel.share.consumer") + declared("kiel.clients.client")}
     assert names == settings.names(kiel.ShareConsumer)
 
 

@@ -6,12 +6,12 @@ import pytest
 
 import kiel
 from kiel.cli import advice
+from tests.kafka.microsocks import Microsocks
 from tests.support import secrets
 from tests.support.clients import REAL_BROKER_TIMEOUTS
 from tests.support.consulting import doctor
 from tests.support.loop import on_loop
 from tests.support.managing import App
-from tests.support.microsocks import Microsocks
 from tests.support.secrets import PASSWORD, WRONG_PASSWORD
 from tests.support.secured import ONLY_LATEST, mechanism_of
 from tests.support.tinyproxy import Tinyproxy

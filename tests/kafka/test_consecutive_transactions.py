@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kiel import Producer
-from kiel.producing import transaction_coordinator
+from kiel.producing.transactions import coordinator as transaction_coordinator
 from kiel.protocol import errors
 from tests.support.clients import consumer_of
 from tests.support.consuming import gathered

@@ -7,7 +7,7 @@ from tornado import gen
 
 from kiel import SingleConsumer
 from kiel.clients.producer import Producer
-from kiel.consuming.offsets import OffsetAndTimestamp
+from kiel.consuming.offsets.offsets import OffsetAndTimestamp
 from kiel.exc import NoOffsetsError, UnknownTopicError
 from tests.support.clients import consumer_of
 from tests.support.consuming import gathered

@@ -17,9 +17,9 @@ from tests.kafka.test_managed_topics import (  # noqa: F401
     test_a_topic_is_deleted_and_made_again,
     test_partitions_are_added_while_two_members_consume,
 )
+from tests.kafka.transactional_processing import check_exactly_once_despite_oversized_output
 from tests.support import clients, needs
 from tests.support.kafka import KafkaServers
-from tests.support.transactional_processing import check_exactly_once_despite_oversized_output
 
 pytestmark = pytest.mark.slow
 

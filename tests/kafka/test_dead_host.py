@@ -4,7 +4,7 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel import futures
+from kiel.runtime import futures
 from tests.support import admin, needs
 from tests.support.kafka import KafkaServers
 from tests.support.loop import on_loop

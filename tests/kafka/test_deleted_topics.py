@@ -9,7 +9,7 @@ from kazoo.client import KazooClient
 from tornado import gen
 
 import kiel
-from kiel.clients import internal_api
+from kiel.clients.internal import internal_api
 from tests.support import admin
 from tests.support.clients import REAL_SESSION_MS
 from tests.support.loop import on_loop

@@ -6,10 +6,10 @@ import uuid
 
 import pytest
 
+from tests.kafka.summing_trial import CONFIG, SummingTrial
 from tests.support import kafka as kafka_servers
 from tests.support import needs
 from tests.support.relayed_servers import RelayedServers
-from tests.support.summing_trial import CONFIG, SummingTrial
 
 # A paused member's transaction is aborted after this timeout. Its session expires earlier.
 TRANSACTION_TIMEOUT_MS = 5000

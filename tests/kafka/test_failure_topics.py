@@ -8,7 +8,7 @@ import uuid
 import pytest
 
 import kiel
-from kiel.processing import retry_consumer
+from kiel.handlers.process import retry_consumer
 from tests.support import commands, secured
 from tests.support.admin_waits import grant
 from tests.support.processing_helpers import SHORT_BACKOFF

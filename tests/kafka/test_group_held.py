@@ -23,7 +23,7 @@ SESSION_MS = 6000
 LONG_SECONDS = 9
 MAX_POLL_MS = 3000
 
-# What a member in a process of its own tells of (tests/support/held_member.py)
+# What a member in a process of its own tells of (tests/kafka/held_member.py)
 Event = collections.namedtuple("Event", "time kind values")
 
 
@@ -34,7 +34,7 @@ class Member(Server):
         super(Member, self).__init__("kiel-held-")
         arguments = [",".join(kafka.bootstrap), group, topic, str(SESSION_MS)]
         python = ["env", "PYTHONPATH=" + ROOT, sys.executable]
-        self.start(python + ["-m", "tests.support.held_member"] + arguments)
+        self.start(python + ["-m", "tests.kafka.held_member"] + arguments)
 
     def events(self, kind=None):
         """What it has told so far."""

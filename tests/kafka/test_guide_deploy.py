@@ -6,8 +6,8 @@ import pytest
 from tornado import gen, ioloop
 
 import kiel
+from tests.kafka.guide_deploy import GUIDE_SETTINGS, PARTITIONS, Deploy, roll
 from tests.support import admin, cache, earlier_version, process
-from tests.support.guide_deploy import GUIDE_SETTINGS, PARTITIONS, Deploy, roll
 from tests.support.loop import on_loop
 from tests.support.old_kafka import OldKafka
 from tests.support.waiting import until

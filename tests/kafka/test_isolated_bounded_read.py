@@ -6,8 +6,8 @@ import sys
 import pytest
 
 import kiel
+from tests.kafka.isolatable_servers import CONTROLLER, ISOLATED, IsolatableServers
 from tests.support import maven, needs
-from tests.support.isolatable_servers import CONTROLLER, ISOLATED, IsolatableServers
 from tests.support.waiting import until
 from tests.support.zookeeper import ZooKeeperServer
 

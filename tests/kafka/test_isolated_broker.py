@@ -8,9 +8,9 @@ import itertools
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
+from tests.kafka.isolatable_servers import CONTROLLER, ISOLATED, IsolatableServers
 from tests.support import maven, needs
-from tests.support.isolatable_servers import CONTROLLER, ISOLATED, IsolatableServers
 from tests.support.waiting import until
 from tests.support.zookeeper import ZooKeeperServer
 

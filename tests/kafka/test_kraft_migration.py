@@ -17,8 +17,8 @@ import pytest
 
 import kiel
 from tests.docs import blocks
+from tests.kafka.kraft_migration import MigratingCluster
 from tests.support import commands, maven, needs
-from tests.support.kraft_migration import MigratingCluster
 from tests.support.waiting import until
 from tests.support.zookeeper import LONG_SESSION_MS, ZooKeeperServer
 

@@ -8,7 +8,7 @@ import logging
 import pytest
 
 import kiel
-from kiel.log_once import WARN_AFTER_SECONDS
+from kiel.runtime.log_once import WARN_AFTER_SECONDS
 from kiel.web import TopicStream
 from tests.support import group_log, needs
 from tests.support.group_member import ranges

@@ -70,7 +70,7 @@ def test_error_for_a_dead_letter_names_the_format(broker, logbook):
             await producer.produce(topic, 1)
         consumer = await member_of(broker, topic, [topic])
         running = asyncio.ensure_future(consumer.process(handler, max_attempts=1))
-        await until(lambda: any("kiel.processing" in line and HINT in line for line in logbook.lines()), 60)
+        await until(lambda: any("kiel.handlers.process" in line and HINT in line for line in logbook.lines()), 60)
         running.cancel()
         await asyncio.wait([running])
         await consumer.close()

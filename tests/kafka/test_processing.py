@@ -9,7 +9,7 @@ import time
 import pytest
 
 import kiel
-from kiel.processing import retry_consumer
+from kiel.handlers.process import retry_consumer
 from tests.support import earlier_version
 from tests.support.processor import is_bad
 from tests.support.processor_pool import (

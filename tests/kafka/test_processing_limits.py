@@ -7,7 +7,7 @@ import random
 import pytest
 
 import kiel
-from kiel.processing import commit_metadata
+from kiel.handlers.tracker import commit_metadata
 from tests.support import java, needs
 from tests.support.admin_waits import until_response
 from tests.support.kafka import KafkaServers

@@ -6,6 +6,12 @@ import collections
 import pytest
 
 import kiel
+from tests.kafka.transactional_processing import (
+    check_exactly_once_despite_oversized_output,
+    member,
+    read_committed_values,
+    send,
+)
 from tests.support.processor import is_bad
 from tests.support.processor_pool import (
     MEMBERS,
@@ -14,12 +20,6 @@ from tests.support.processor_pool import (
     kill_until_done,
     out_of_order_values,
     produce_keyed_records,
-)
-from tests.support.transactional_processing import (
-    check_exactly_once_despite_oversized_output,
-    member,
-    read_committed_values,
-    send,
 )
 from tests.support.waiting import until
 

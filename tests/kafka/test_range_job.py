@@ -9,7 +9,8 @@ import uuid
 import pytest
 
 import kiel
-from tests.support import needs, process, range_job
+from tests.kafka import range_job
+from tests.support import needs, process
 from tests.support.kafka import KafkaServers
 from tests.support.loop import on_loop
 from tests.support.waiting import until

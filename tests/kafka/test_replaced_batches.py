@@ -6,7 +6,7 @@ import pytest
 from kazoo.client import KazooClient
 
 import kiel
-from kiel.consuming import fingerprints
+from kiel.consuming.partitions import fingerprints
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import grouped_member_of
 from tests.support.consuming import gathered

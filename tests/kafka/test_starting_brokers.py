@@ -8,7 +8,7 @@ from kazoo.client import KazooClient
 from tornado import gen
 
 import kiel
-from kiel.consuming.new_partition_offsets import CLOCK_SKEW_MS
+from kiel.consuming.offsets.new_partition_offsets import CLOCK_SKEW_MS
 from tests.support import admin
 from tests.support.clients import connected
 from tests.support.group_scripts import Bearing

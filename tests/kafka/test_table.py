@@ -26,7 +26,7 @@ class Site(process.Server):
     def __init__(self, brokers):
         super().__init__("kiel-table-")
         (self.port,) = free_ports(1)
-        module = "tests.support.table_server"
+        module = "tests.kafka.table_server"
         self.start(["env", "PYTHONPATH=" + ROOT, sys.executable, "-m", module, brokers, TOPIC, str(self.port)])
 
     async def fetch(self, path, **options):

@@ -3,8 +3,8 @@
 import pytest
 
 import kiel
+from tests.kafka.guide_deploy import GUIDE_SETTINGS, PARTITIONS, Deploy, roll
 from tests.support import admin, cache, earlier_version
-from tests.support.guide_deploy import GUIDE_SETTINGS, PARTITIONS, Deploy, roll
 from tests.support.loop import on_loop
 from tests.support.old_kafka import OldKafka
 from tests.support.waiting import until

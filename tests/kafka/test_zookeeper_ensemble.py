@@ -6,7 +6,7 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from tests.support import admin, group_log
 from tests.support.group_trial import NEARLY, PARTITIONS, Flow, checkpoint
 from tests.support.loop import on_loop

@@ -71,7 +71,7 @@ def test_member_delivers_nothing_after_a_takeover(kafka, ensemble, tmpdir, recor
         options = {"zk_hosts": zk_hosts, "auto_offset_reset": "earliest"}
         settings = dict(brokers=kafka.bootstrap, group=topic, topic=topic, protocol=None, options=options)
         settings.update(busy_path=str(busy_file), iteration_seconds=seconds)
-        return contextlib.closing(MemberProcess(str(tmpdir), name, settings, "tests.support.busy_member"))
+        return contextlib.closing(MemberProcess(str(tmpdir), name, settings, "tests.kafka.busy_member"))
 
     flow = Flow(kafka.bootstrap, topic)
     producing = flow.run()

@@ -6,9 +6,10 @@ import pytest
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import clock, exc
+from kiel import exc
 from kiel.producing.blocked_loop import BlockedLoopDetector
-from kiel.serde_interface import Deferred, NotReady, Serde
+from kiel.runtime import clock
+from kiel.serde.interface import Deferred, NotReady, Serde
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, Late, Never

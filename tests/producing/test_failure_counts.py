@@ -5,7 +5,7 @@ import re
 import pytest
 from tornado import gen
 
-from kiel.log_once import INTERVAL_SECONDS
+from kiel.runtime.log_once import INTERVAL_SECONDS
 from kiel.testing.state.errors import codes
 from tests.support.loop import on_loop
 from tests.support.scripted import Error

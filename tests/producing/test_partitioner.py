@@ -7,7 +7,7 @@ from hypothesis import given, strategies
 
 from kiel import ConfigurationError, Producer
 from kiel.producing import partitioner
-from kiel.protocol.records import chosen, pure
+from kiel.protocol.records import chosen, pure, to_bytes
 from tests.producing.test_sender import connected, one_topic
 from tests.support.loop import on_loop
 
@@ -73,15 +73,15 @@ def test_any_key_has_a_place_that_is_one_of_the_partitions(key, count):
 @pytest.mark.parametrize("value", [1, 1.5, ["a"], object()])
 def test_a_key_of_another_type_is_refused(value):
     with pytest.raises(TypeError) as caught:
-        partitioner.to_bytes(value)
+        to_bytes(value)
     assert type(value).__name__ in str(caught.value)
 
 
 def test_what_becomes_bytes():
-    assert partitioner.to_bytes(None) is None
+    assert to_bytes(None) is None
     for given_key in (u"key", b"key", bytearray(b"key"), memoryview(b"key")):
-        assert partitioner.to_bytes(given_key) == b"key"
-        assert type(partitioner.to_bytes(given_key)) is bytes
+        assert to_bytes(given_key) == b"key"
+        assert type(to_bytes(given_key)) is bytes
 
 
 def test_crc32_is_unsigned():

@@ -8,9 +8,9 @@ from opentelemetry.trace import SpanKind, StatusCode
 
 import kiel
 from kiel import tracing
-from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.records import record_size
+from kiel.runtime.log_once import LogOnce
 from tests.support.scripted import KAFKA_0_10, Error, ScriptedCluster
 from tests.support.spans import links_of
 

@@ -3,7 +3,8 @@
 import pytest
 from tornado import gen
 
-from kiel import clock, exc
+from kiel import exc
+from kiel.runtime import clock
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import Late, Never

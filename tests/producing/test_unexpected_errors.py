@@ -9,7 +9,7 @@ from kiel import ProduceError, compression
 from kiel.protocol import records
 from kiel.protocol.conversation import Conversation
 from kiel.protocol.records import building, chosen, crc32c, message_set
-from kiel.serde_interface import Deferred, Serde
+from kiel.serde.interface import Deferred, Serde
 from kiel.testing.state.errors import codes
 from tests.support.logs import values_in
 from tests.support.loop import on_loop

@@ -4,7 +4,8 @@ import functools
 
 import pytest
 
-from kiel import clock, exc
+from kiel import exc
+from kiel.runtime import clock
 from tests.support.loop import on_loop
 from tests.support.scripted import Never
 from tests.support.transaction_helpers import (

@@ -5,9 +5,10 @@ import itertools
 import pytest
 from tornado import gen
 
-from kiel import exc, futures
+from kiel import exc
 from kiel.producing import backlog_waiters
 from kiel.protocol import errors
+from kiel.runtime import futures
 from tests.support.logs import numbers_in, values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_2_0, Error

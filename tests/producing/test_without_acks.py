@@ -3,12 +3,13 @@
 import pytest
 from tornado import gen
 
-from kiel import clock, constants, exc, futures
+from kiel import constants, exc
 from kiel.clients.producer import Producer
 from kiel.producing.leader_connections import AcksZeroLeaderChecks
 from kiel.producing.unconfirmed_writes import MAX_SECONDS, SILENCE_MS
 from kiel.protocol.metadata import MetadataRequest
 from kiel.protocol.produce import ProduceResponse
+from kiel.runtime import clock, futures
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_10, KAFKA_4_4, Error, HangUp, Late, Never, ScriptedCluster

@@ -77,7 +77,7 @@ async def start(kind, cluster, serde):
 )
 @async_test
 async def test_close_cancels_pending_registry_requests(kiel_cluster, kind, scheme, logbook, monkeypatch):
-    monkeypatch.setattr("kiel.processing.rebalance_listener.LAST_SECONDS", 0.05)
+    monkeypatch.setattr("kiel.handlers.process.rebalance_listener.LAST_SECONDS", 0.05)
     kiel_cluster.produce_many("orders", [framed(each, b"\0") for each in range(8)], serializer=bytes)
     async with silent_server() as (address, connections):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if scheme == "https" else None

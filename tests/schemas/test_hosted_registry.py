@@ -8,9 +8,9 @@ import pytest
 from tornado import httpserver, netutil, web
 
 import kiel
-from kiel import serde_interface
 from kiel.schemas import Avro, Json, JsonSchema, Protobuf, Registry
-from kiel.serde_interface import NotReady
+from kiel.serde import interface as serde_interface
+from kiel.serde.interface import NotReady
 from tests.support.asyncio_loop import async_test
 from tests.support.schema_models import dataclass
 from tests.support.schemas import ORDER, decode, encode, framed, nested_message, record

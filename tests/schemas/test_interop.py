@@ -9,7 +9,8 @@ import pytest
 
 import kiel
 from kiel.schemas import Avro, JsonSchema, Protobuf, Registry
-from tests.support import apicurio, needs
+from tests.schemas import apicurio
+from tests.support import needs
 from tests.support.asyncio_loop import async_test
 from tests.support.schemas import ORDER, TIMESTAMP, decode, encode, framed, nested_message, record
 

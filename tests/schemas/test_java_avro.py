@@ -15,8 +15,8 @@ from kiel.schemas.avro import reading, value_checks
 from kiel.schemas.avro.schema import AvroSchema
 from kiel.schemas.avro.unions import Branch
 from kiel.schemas.registry import ResolvedSchema
+from tests.schemas.random_avro import RandomAvro
 from tests.support import avro_peer
-from tests.support.random_avro import RandomAvro
 from tests.support.schemas import record
 
 # These tests need Java and Maven.

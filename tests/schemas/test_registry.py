@@ -8,9 +8,9 @@ import socket
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from kiel.schemas import Avro, Registry, lookup_cache, registry_transport
-from kiel.serde_interface import NotReady
+from kiel.serde.interface import NotReady
 from kiel.testing import EmbeddedRegistry
 from tests.support.asyncio_loop import async_test
 from tests.support.certificates import Authority, server_context

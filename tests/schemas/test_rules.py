@@ -7,10 +7,11 @@ import time
 import pytest
 
 import kiel
-from kiel import clock, http_request
+from kiel.net import http_request
+from kiel.runtime import clock
 from kiel.schemas import Avro, JsonSchema, Protobuf, Registry
 from kiel.schemas.json_transcoder import JsonTranscoder
-from kiel.serde_interface import NotReady
+from kiel.serde.interface import NotReady
 from kiel.testing import registry as server
 from tests.support import schema_rules
 from tests.support.asyncio_loop import async_test

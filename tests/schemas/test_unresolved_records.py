@@ -8,7 +8,7 @@ import pytest
 
 import kiel
 from kiel.schemas import Avro, JsonSchema
-from kiel.serde_interface import UnresolvedRecord
+from kiel.serde.interface import UnresolvedRecord
 from kiel.web import TopicStream
 from tests.support.asyncio_loop import async_test
 from tests.support.schema_consumers import consume_values, hold_status, member

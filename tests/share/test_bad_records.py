@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from kiel import clock
+from kiel.runtime import clock
 from kiel.share import deserializing_buffer
 from kiel.web import check_health
 from tests.share.job_queue import ALL_BACKENDS, collect, outcomes, scenario

@@ -2,8 +2,8 @@
 
 import asyncio
 
+from tests.share.delivery_counts import raise_delivery_count
 from tests.share.job_queue import ALL_BACKENDS, next_batch, scenario
-from tests.support.delivery_counts import raise_delivery_count
 from tests.support.waiting import until
 
 HOUR_MS = 3600000

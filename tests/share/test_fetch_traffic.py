@@ -5,11 +5,11 @@ import asyncio
 import pytest
 
 import kiel
-from kiel import clock
 from kiel.clients.admin import QuotaEntity
 from kiel.protocol import errors
 from kiel.protocol.share_acknowledge import ShareLeader
 from kiel.protocol.share_fetch import ShareFetchableTopicResponse, ShareFetchPartitionData
+from kiel.runtime import clock
 from tests.share.job_queue import KAFKA, collect, next_batch, outcomes, scenario
 from tests.support.waiting import until
 

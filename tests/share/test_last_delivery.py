@@ -9,12 +9,12 @@ import contextlib
 import pytest
 
 import kiel
-from kiel import clock
 from kiel.protocol import errors
 from kiel.protocol.describe_configs import DescribeConfigsResourceResult, DescribeConfigsResult
+from kiel.runtime import clock
 from kiel.share.delivery_limit import BROKER, BROKER_CONFIG
+from tests.share.delivery_counts import raise_delivery_count
 from tests.share.job_queue import ALL_BACKENDS, collect, next_batch, outcomes, scenario
-from tests.support.delivery_counts import raise_delivery_count
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow

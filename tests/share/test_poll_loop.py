@@ -6,7 +6,7 @@ import time
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from tests.share.job_queue import ALL_BACKENDS, next_batch, scenario
 
 

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from kiel.schemas import Avro, Registry
 from kiel.testing import EmbeddedRegistry
 from kiel.web import health, metric_collector
@@ -123,7 +123,7 @@ async def test_record_acquired_after_cancellation_is_released(queue):
 @pytest.mark.parametrize("bound", ["RECORDS", "BYTES"])
 @scenario(record_lock_duration_ms=2000)
 async def test_outage_locks_a_bounded_number_of_records_and_drops_none(queue, bound, logbook, monkeypatch):
-    monkeypatch.setattr("kiel.processing.share_group_runner.MAX_RETRYING_" + bound, 10)
+    monkeypatch.setattr("kiel.share.runner.MAX_RETRYING_" + bound, 10)
     await queue.put(range(100))
     consumer = await queue.consumer()
     done = []

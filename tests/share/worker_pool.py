@@ -20,7 +20,7 @@ class WorkerPool:
     def _start(self):
         queue = self._queue
         arguments = ",".join(queue.brokers), queue.group, queue.topic, str(self._log)
-        command = [sys.executable, "-m", "tests.support.share_worker", *arguments]
+        command = [sys.executable, "-m", "tests.share.share_worker", *arguments]
         worker = queue.cleanup.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE))
         queue.cleanup.callback(worker.kill)
         return worker

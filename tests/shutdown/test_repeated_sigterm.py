@@ -19,7 +19,7 @@ from tornado import ioloop
 
 final_handler = [signal.SIG_DFL]
 now = [0.0]
-kiel.clock.now = lambda: now[0]
+kiel.runtime.clock.now = lambda: now[0]
 
 def sigterm_after(seconds):
     now[0] += seconds
@@ -154,7 +154,7 @@ COMMAND = """
 import asyncio, signal, kiel
 from kiel.cli.commands.signals import until_stopped
 
-kiel.clock.now = lambda: 0.0
+kiel.runtime.clock.now = lambda: 0.0
 
 async def work():
     signal.raise_signal(signal.SIGTERM)

@@ -16,12 +16,14 @@ import threading
 import time
 import uuid
 
-from kiel import clock, tracing
+from kiel import tracing
 from kiel.clients.consumer import BaseConsumer
+from kiel.runtime import clock
 
 WALL_CLOCK_START = 1700000000.0
 # Their objects live no longer than a run, and may be members of sets.
-STATEFUL_PACKAGES = "clients cluster connection consuming coordination processing producing share testing.state".split()
+STATEFUL_PACKAGES = "clients cluster connection consuming coordination handlers producing serde share table".split()
+STATEFUL_PACKAGES += ["runtime", "testing.state"]
 # This thread only observes the event loop, in real time.
 WATCHDOG = "kiel-watchdog"
 

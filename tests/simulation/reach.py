@@ -14,8 +14,7 @@ import tempfile
 
 from tests.simulation.command import HASH_SEED, ROOT
 
-PACKAGES = ("producing", "consuming", "groups", "coordination", "share", "processing")
-PACKAGES += ("clients/transaction", "clients/processing", "clients/share", "clients/table")
+PACKAGES = ("producing", "consuming", "groups", "coordination", "share", "handlers", "table", "clients/transaction")
 
 
 def parse_arguments():

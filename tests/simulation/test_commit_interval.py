@@ -6,8 +6,8 @@ import contextlib
 import pytest
 
 import kiel
-from kiel import clock
-from kiel.processing import commit_metadata
+from kiel.handlers.tracker import commit_metadata
+from kiel.runtime import clock
 from tests.programs.servers import BROKERS, GROUP, OUTPUT, ZK_HOSTS
 from tests.support.simulated_application import simulate
 from tests.support.waiting import until

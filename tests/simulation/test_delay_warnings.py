@@ -6,7 +6,7 @@ import contextlib
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from tests.programs import servers
 from tests.programs.servers import BROKERS, GROUP, ZK_HOSTS
 from tests.simulation.zookeeper_client import Wire

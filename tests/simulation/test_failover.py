@@ -7,8 +7,8 @@ import types
 import pytest
 
 import kiel
-from kiel import clock
 from kiel.cluster.silence_monitor import SilenceMonitor
+from kiel.runtime import clock
 from tests.programs.servers import BROKERS
 from tests.simulation import checks
 from tests.simulation.checks import failover

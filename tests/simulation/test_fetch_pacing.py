@@ -9,7 +9,7 @@ import statistics
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from kiel.web import TopicStream
 from tests.programs.servers import BROKERS, GROUP, PARTITION_COUNTS
 from tests.support.simulated_application import simulate

@@ -4,7 +4,7 @@ import dataclasses
 
 import pytest
 
-from kiel.processing import commit_metadata
+from kiel.handlers.tracker import commit_metadata
 from tests.simulation.checks import processing, processing_commits
 from tests.simulation.history import (
     ABORTED,
@@ -19,8 +19,8 @@ from tests.simulation.history import (
     Log,
     Routing,
 )
+from tests.simulation.processing_histories import OPTIONS, history_of, kinds
 from tests.simulation.request_trace import Batch, Commit, Request
-from tests.support.processing_histories import OPTIONS, history_of, kinds
 
 OPTIONS.update(concurrency=10, has_small_buffer=False, transactional_id=None, circuit_breaker_max_open_ms=None)
 OPTIONS.update(executor=None, on_failure="dead-letter")

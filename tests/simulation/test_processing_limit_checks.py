@@ -19,8 +19,8 @@ from tests.simulation.history import (
     Log,
     Routing,
 )
+from tests.simulation.processing_histories import OPTIONS, history_of, kinds
 from tests.simulation.request_trace import Batch, Request
-from tests.support.processing_histories import OPTIONS, history_of, kinds
 
 LIMITS = dict(batch_size=None, max_attempts=3, backoff_ms=1000, backoff_max_ms=30000, retry_later_ms=(5000,))
 LIMITS.update(handler_timeout_ms=300000, drain_seconds=30)

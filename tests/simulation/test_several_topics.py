@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from tests.programs import servers
 from tests.support.shared_cluster import run
 from tests.support.waiting import until

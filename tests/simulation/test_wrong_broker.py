@@ -7,7 +7,7 @@ import types
 import pytest
 
 import kiel
-from kiel.processing.retry_topics import LIST_SECONDS
+from kiel.handlers.failures.retry_topics import LIST_SECONDS
 from kiel.protocol.coordinator import GROUP as GROUP_KEY
 from kiel.testing.state.errors import InjectedError, codes
 from tests.programs.servers import BROKERS, GROUP, ZK_HOSTS

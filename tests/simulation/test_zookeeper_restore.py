@@ -6,7 +6,7 @@ import contextlib
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from kiel.zookeeper.allocator import AT_A_TIME
 from tests.support.waiting import until
 from tests.support.zookeeper_rigs import SIMULATED_ADDRESS, SimulatedRig

@@ -1,10 +1,10 @@
 """What a scripted broker knows of its users, and holds clients to, as Kafka does where a listener has SASL (PLAIN)."""
 import struct
 
-from kiel import clock
 from kiel.protocol import errors
 from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse
 from kiel.protocol.sasl_handshake import SaslHandshakeResponse
+from kiel.runtime import clock
 
 REFUSED = errors.named("SASL_AUTHENTICATION_FAILED").code
 UNSUPPORTED = errors.named("UNSUPPORTED_SASL_MECHANISM").code

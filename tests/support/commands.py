@@ -10,7 +10,7 @@ import subprocess
 import sys
 
 from kiel import Producer, cli
-from kiel.clients.record_timestamps import copied_timestamp
+from kiel.producing.record_timestamps import copied_timestamp
 from tests.support.clients import addresses_of
 from tests.support.embedded import ROOT
 from tests.support.waiting import block_until

@@ -21,7 +21,7 @@ REAL_TIME = [
     "tests/kafka/test_processing.py::test_zookeeper_group_processes_each_record_once_across_rebalance",
 ]
 # The sample of make test in the areas that run the application's handlers
-HANDLERS = ["tests/clients/consume_loop", "tests/clients/lifecycle", "tests/processing"]
+HANDLERS = ["tests/handlers/loop", "tests/clients/lifecycle", "tests/handlers"]
 # Services and commands that import kiel in a process of their own
 CHILD_PROCESSES = ["tests/shutdown/test_hosts.py", "tests/shutdown/test_tornado_app.py", "tests/test_portability.py"]
 SAMPLES = {

@@ -1,7 +1,7 @@
 """Creates a RecordTracker and confirms its commits."""
 
-from kiel.processing.backoff_scheduler import BackoffScheduler
-from kiel.processing.record_tracker import RecordTracker
+from kiel.handlers.tracker.backoff_scheduler import BackoffScheduler
+from kiel.handlers.tracker.record_tracker import RecordTracker
 
 TP = ("orders", 0)
 

@@ -1,7 +1,7 @@
 """A relay that stands before a server, counts who comes, and can be cut like a cable."""
 from tornado import gen, iostream, locks, queues, tcpclient, tcpserver
 
-from kiel import clock
+from kiel.runtime import clock
 from tests.support.kafka import free_ports
 
 # A server that is about to listen refuses connections, and is tried again at once. A relay has accepted them already,

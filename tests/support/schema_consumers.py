@@ -3,7 +3,7 @@
 import pytest
 
 import kiel
-from kiel.serde_interface import NotReady
+from kiel.serde.interface import NotReady
 from tests.support.schemas import framed
 
 

@@ -5,7 +5,7 @@ import struct
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
 
 import kiel
-from kiel import serde_interface
+from kiel.serde import interface as serde_interface
 
 
 def record(name, **fields):

@@ -31,4 +31,4 @@ async def handled_by_successor(connect, **options):
 @pytest.fixture(autouse=True)
 def long_transactions(monkeypatch):
     """Keep a transaction open for the whole `auto_commit_interval_ms`, so that a test can act before its commit."""
-    monkeypatch.setattr("kiel.processing.committer.AWAITED_INTERVAL_SECONDS", float("inf"))
+    monkeypatch.setattr("kiel.handlers.process.committer.AWAITED_INTERVAL_SECONDS", float("inf"))

@@ -2,8 +2,8 @@
 
 from tornado import gen
 
-from kiel import clock
 from kiel.coordination.skips.skip_channel import SkipChannel
+from kiel.runtime import clock
 
 # A member responds well within this time, or not at all.
 PATIENCE_SECONDS = 9

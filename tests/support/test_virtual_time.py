@@ -14,7 +14,7 @@ from tornado.ioloop import IOLoop
 from tornado.iostream import IOStream
 from tornado.testing import bind_unused_port
 
-from kiel import clock
+from kiel.runtime import clock
 from kiel.testing.cluster_loop import LoopThread
 from tests.support import background_work, virtual_time
 from tests.support.loop import on_loop

@@ -3,7 +3,7 @@ import asyncio
 import pytest
 from tornado import gen
 
-from kiel import clock
+from kiel.runtime import clock
 from tests.support import virtual_time
 from tests.support.loop import on_loop
 from tests.support.waiting import WaitTimeout, at_most, block_until, until

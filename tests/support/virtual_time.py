@@ -24,8 +24,8 @@ from threading import get_ident
 import pytest
 from tornado import iostream
 
-from kiel import clock
 from kiel.clients.consumer import BaseConsumer
+from kiel.runtime import clock
 from tests.support.background_work import FOREVER, BackgroundLoops, ExecutorJobs, SocketWrites
 
 READING_SECONDS = 5e-6

@@ -4,7 +4,7 @@ import time
 
 from tornado import gen
 
-from kiel import clock
+from kiel.runtime import clock
 from tests.support import secrets
 
 TIMEOUT_SECONDS = 60

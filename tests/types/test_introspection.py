@@ -98,7 +98,7 @@ def test_help_and_signatures_need_no_optional_package() -> None:
 
 
 def test_import_loads_optional_clients_only_on_use() -> None:
-    optional = ["kazoo", "kiel.clients.admin", "kiel.clients.blocking", "kiel.clients.share", "kiel.clients.table"]
+    optional = ["kazoo", "kiel.clients.admin", "kiel.blocking", "kiel.share.consumer", "kiel.table"]
     optional += ["kiel.web", "kiel.zookeeper", "tornado.web"]
     source = f"""if True:
         import sys, kiel

@@ -12,8 +12,8 @@ from kiel.protocol.records import pure
 
 
 def generic_classes():
-    folder = pathlib.Path(kiel.__file__).parent / "clients"
-    paths = sorted([*folder.glob("*.pyi"), *folder.glob("*/__init__.py")])
+    package = pathlib.Path(kiel.__file__).parent
+    paths = sorted([*package.glob("clients/*.pyi"), *package.glob("**/__init__.py"), package / "share/consumer.py"])
     classes = [each for path in paths for each in ast.parse(path.read_bytes()).body if isinstance(each, ast.ClassDef)]
     generic = [each.name for each in classes if any(isinstance(base, ast.Subscript) for base in each.bases)]
     return [getattr(kiel, name) for name in generic if name in kiel.__all__] + [BaseConsumer]

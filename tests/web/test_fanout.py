@@ -7,7 +7,7 @@ import weakref
 import pytest
 from tornado import httpclient, web
 
-from kiel import clock
+from kiel.runtime import clock
 from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.health import problems
 from kiel.web.stream import event_ids, fanout, subscriber

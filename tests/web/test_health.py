@@ -9,7 +9,7 @@ from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
 import kiel
-from kiel.clients import broker_check
+from kiel.clients.internal import broker_check
 from kiel.web import HealthHandler, MetricsHandler, TopicStream, check_health, health
 from tests.support import batches
 from tests.support.clients import grouped_consumer_of

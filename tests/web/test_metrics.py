@@ -18,7 +18,7 @@ from opentelemetry.sdk.metrics.export import (
 from tornado import web
 
 import kiel
-from kiel.consuming import end_offsets
+from kiel.consuming.fetching import end_offsets
 from kiel.exc import ConfigurationError
 from kiel.web import MetricsHandler, TopicStream, instrument, metric_collector, otel_metrics, prometheus
 from tests.support import batches

@@ -16,7 +16,7 @@ from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from kiel.shutdown import graceful_shutdown, sigterm_repeats
 from kiel.shutdown.active_requests import ActiveRequests
 from kiel.web import HealthHandler, RecordsLostError, shutdown
@@ -45,7 +45,7 @@ class Application:
         arguments = [",".join(brokers), str(self.port), self._path, *extra_arguments]
         with open(self._log, "wb") as log:
             self.process = subprocess.Popen(
-                [sys.executable, "-m", "tests.support.graceful_shutdown_app", *arguments],
+                [sys.executable, "-m", "tests.web.graceful_shutdown_app", *arguments],
                 stdout=log,
                 stderr=log,
                 env=commands.environment(str(directory)),

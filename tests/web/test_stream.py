@@ -10,7 +10,7 @@ import pytest
 from tornado import httpclient, web
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.stream import startup_backfill
 from kiel.web.stream import topic_stream as web_stream

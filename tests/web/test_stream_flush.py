@@ -6,8 +6,8 @@ import pytest
 
 from kiel.web import TopicStreamHandler
 from tests.support.stream_clients import Page, Site, run
-from tests.support.topic_streams import streaming
 from tests.support.waiting import until
+from tests.web.topic_streams import streaming
 
 
 class Blockable(TopicStreamHandler):

@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from kiel.testing import EmbeddedCluster
 from kiel.web import TopicStream, TopicStreamHandler
 from kiel.web.stream import event_ids

@@ -13,8 +13,8 @@ from kiel.web import TopicStreamHandler
 from tests.support import certificates
 from tests.support.hidden_attributes import hidden_from_kiel
 from tests.support.stream_clients import Page, Site, WebSocketPage, open_websocket, run
-from tests.support.topic_streams import streaming
 from tests.support.waiting import until
+from tests.web.topic_streams import streaming
 
 # They cover each length form of a WebSocket frame, a partial write, and a message that is too large for a direct one.
 TEXTS = ["%x" % random.Random(size).getrandbits(4 * size) for size in (1, 200, 70000, 100000, 200000, 2)]

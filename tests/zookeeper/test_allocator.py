@@ -12,8 +12,8 @@ from kazoo.handlers.threading import SequentialThreadingHandler
 from kazoo.security import make_digest_acl
 from tornado import gen
 
-from kiel import clock
 from kiel.exc import AllocationError, ConfigurationError, UsageError, ZooKeeperError
+from kiel.runtime import clock
 from kiel.zookeeper import PartitionAllocator, naive_allocator
 from tests.support.kafka import free_ports
 from tests.support.loop import on_loop

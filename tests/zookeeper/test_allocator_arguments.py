@@ -2,7 +2,8 @@
 
 import pytest
 
-from kiel import ConfigurationError, PartitionAllocator, UsageError, log_once
+from kiel import ConfigurationError, PartitionAllocator, UsageError
+from kiel.runtime import log_once
 from kiel.zookeeper.validation import check_hosts
 from tests.support.loop import on_loop
 from tests.zookeeper.test_allocator import Member, joined, stop

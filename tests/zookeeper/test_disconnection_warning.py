@@ -5,7 +5,7 @@ from unittest import mock
 import pytest
 from kazoo.client import KazooState
 
-from kiel import clock
+from kiel.runtime import clock
 from kiel.zookeeper import link
 
 

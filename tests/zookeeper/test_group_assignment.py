@@ -9,8 +9,8 @@ from kazoo.security import make_acl
 from kiel import naive_allocator
 from tests.support.loop import on_loop
 from tests.support.waiting import until
-from tests.support.zookeeper_leader import leads
 from tests.zookeeper.test_allocator import SOON, expire, joined, plain_client, shared, stop
+from tests.zookeeper.zookeeper_leader import leads
 
 pytestmark = pytest.mark.slow
 

@@ -6,7 +6,7 @@ import pytest
 from kazoo.exceptions import ConnectionLoss
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from tests.programs.servers import GROUP, ZK_HOSTS
 from tests.support.simulated_application import simulate
 

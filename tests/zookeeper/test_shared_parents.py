@@ -6,8 +6,8 @@ from kazoo.security import CREATOR_ALL_ACL, make_acl, make_digest_acl
 
 from tests.support.loop import on_loop
 from tests.support.waiting import failure
-from tests.support.zookeeper_leader import leads
 from tests.zookeeper.test_allocator import T0, joined, plain_client, stop, taken_by
+from tests.zookeeper.zookeeper_leader import leads
 
 pytestmark = pytest.mark.slow
 

@@ -11,15 +11,16 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from kiel import Record, RecordMetadata, clock, settings
+from kiel import Record, RecordMetadata, settings
 from kiel.cli import options
 from kiel.cli.commands import command_runner, output, signals
 from kiel.cli.commands.records import offset_bounds, producer_options, target_topic
 from kiel.cli.commands.records.range_reader import BOUNDED_WAIT_MS, RangeReader, RangeResolver
-from kiel.clients.record_timestamps import copied_timestamp
 from kiel.clients.single import SingleConsumer
 from kiel.exc import DeadlineError, KielError, ProduceError, UncertainError, UsageError
-from kiel.futures import shielded
+from kiel.producing.record_timestamps import copied_timestamp
+from kiel.runtime import clock
+from kiel.runtime.futures import shielded
 
 DESCRIPTION = """\
 Copy records to an existing topic, preserving keys, values, headers, timestamps, partitions and the order within each

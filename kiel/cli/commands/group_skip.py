@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import AsyncGenerator, Awaitable
 from typing import Any
 
-from kiel import Admin, Record, SingleConsumer, clock, settings
+from kiel import Admin, Record, SingleConsumer, settings
 from kiel.cli import options
 from kiel.cli.commands import command_runner, offset_reset, output, signals
 from kiel.cli.commands.group_skip_range import RangeExchange, RecordCopies
@@ -26,6 +26,7 @@ from kiel.coordination.skips.range_messages import MAX_OFFSETS
 from kiel.coordination.skips.skip_channel import CONFIRMED, ENDED, GROUP_SUFFIX, READY, REQUESTED, SKIPPED
 from kiel.exc import AdminError, AuthorizationError, ConfigurationError, DeadlineError, KielError, UsageError
 from kiel.protocol.delete_groups import DeleteGroupsRequest
+from kiel.runtime import clock
 from kiel.type_aliases import TP
 
 _RECORDS = re.compile(r"([^:]+):([0-9]{1,10})=([0-9]{1,20})(?:-([0-9]{1,20}))?")
@@ -395,7 +396,7 @@ class RangeSkipCommand(SkipCommand):
 def _after(committed: OffsetAndMetadata, offset: int, log_end: int) -> int | OffsetAndMetadata:
     """Return the commit that follows `offset`. It keeps the later records that ``process()`` has already finished."""
     # The processing package is slow to import, and most commands do not need it.
-    from kiel.processing import commit_metadata
+    from kiel.handlers.tracker import commit_metadata
 
     progress = commit_metadata.read(committed.metadata, committed.offset, log_end)
     target = offset + 1

@@ -7,12 +7,12 @@ import sys
 from collections.abc import Awaitable, Callable, Iterable
 from typing import IO
 
-from kiel import clock
 from kiel.cli.commands import output
 from kiel.coordination.skips import range_messages, skip_requests
 from kiel.coordination.skips.range_messages import CONTINUE, REQUEST, STOP, STOPPED, Message
 from kiel.coordination.skips.skip_channel import CONFIRMED, REQUESTED
 from kiel.exc import KielError, UsageError
+from kiel.runtime import clock
 lazy from kiel.cli.commands.group_skip import RequestStore
 
 POLL_SECONDS = 0.1

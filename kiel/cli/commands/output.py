@@ -7,7 +7,7 @@ import sys
 import unicodedata
 from collections.abc import Iterable, Sequence
 
-from kiel.escaping import plain as plain
+from kiel.runtime.escaping import plain as plain
 
 # Columns are not truncated below this width.
 MIN_WIDTH = 8

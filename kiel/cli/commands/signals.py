@@ -5,7 +5,7 @@ import signal
 from collections.abc import Coroutine
 from typing import Any
 
-from kiel import signals
+from kiel.runtime import signals
 from kiel.shutdown.sigterm_repeats import SigtermRepeats
 
 

@@ -5,7 +5,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 
-from kiel import Admin, futures
+from kiel import Admin
 from kiel.cli import error_rewriting, options
 from kiel.cli.commands import command_runner, output
 from kiel.clients.admin.groups import SHARE, Group, GroupListing
@@ -13,6 +13,7 @@ from kiel.clients.admin.per_resource_results import failures, first_error, is_er
 from kiel.exc import AdminError, ConfigurationError, KielError, UnsupportedVersionError, UsageError, ZooKeeperError
 from kiel.protocol.describe_groups import DescribeGroupsRequest
 from kiel.protocol.join_group import JoinGroupRequest
+from kiel.runtime import futures
 from kiel.zookeeper.group_inspector import GroupInspector
 from kiel.zookeeper.validation import each_server
 

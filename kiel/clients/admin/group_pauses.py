@@ -8,14 +8,15 @@ from typing import Any
 
 from kazoo.exceptions import NoNodeError
 
-from kiel import clock, settings
+from kiel import settings
 from kiel.clients.admin.groups import GroupAdmin, OffsetAndMetadata, active_members_error, log, unpaused_error
 from kiel.clients.admin.per_resource_results import checked
-from kiel.consuming.leader_epochs import UNKNOWN
+from kiel.consuming.partitions.leader_epochs import UNKNOWN
 from kiel.coordination.offsets import commit_tags
 from kiel.coordination.offsets.commits import Committed
 from kiel.coordination.zookeeper_groups.saved_offsets import SavedCommit
 from kiel.exc import DeadlineError, KielError, UsageError, ZooKeeperError
+from kiel.runtime import clock
 from kiel.type_aliases import TP
 from kiel.zookeeper.group_inspector import SESSION_SECONDS, AccessDenied
 from kiel.zookeeper.group_pause import PauseLock

@@ -5,7 +5,6 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from kiel import clock
 from kiel.clients.admin import Admin
 from kiel.clients.admin.groups import SHARE, is_unknown_group
 from kiel.clients.admin.per_resource_results import Results, successes
@@ -14,6 +13,7 @@ from kiel.coordination.partition_lists import chunks
 from kiel.exc import KielError
 from kiel.protocol.coordinator import GROUP
 from kiel.protocol.list_offsets import EARLIEST, LATEST
+from kiel.runtime import clock
 from kiel.type_aliases import TP
 from kiel.zookeeper.group_inspector import GroupState
 

@@ -3,7 +3,6 @@
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from kiel import clock
 from kiel.clients.admin.group_snapshot import GroupSnapshot
 from kiel.clients.admin.groups import SHARE, GroupMember, is_unknown_group
 from kiel.clients.admin.per_resource_results import Results, by_topic, error_of
@@ -11,6 +10,7 @@ from kiel.exc import DeadlineError, KielError
 from kiel.protocol import records
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from kiel.protocol.primitives import Span
+from kiel.runtime import clock
 from kiel.type_aliases import TP
 
 # The first version of Fetch whose records have timestamps (Kafka 0.10.0)

@@ -6,9 +6,8 @@ import itertools
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
-from kiel import clock, futures
 from kiel.clients.admin.per_resource_results import Results, checked, successes
-from kiel.clients.lookup import OffsetLookup
+from kiel.clients.internal.lookup import OffsetLookup
 from kiel.cluster.coordinator import KINDS
 from kiel.exc import (
     BrokerConnectionError,
@@ -23,6 +22,7 @@ from kiel.exc import (
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest, GroupCoordinatorResponse
 from kiel.protocol.schema import Request
+from kiel.runtime import clock, futures
 from kiel.type_aliases import TP
 
 # A stale or newly started broker may not know a topic. Try other brokers for this long before reporting it as unknown.

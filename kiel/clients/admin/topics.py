@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from kiel import clock, escaping, settings
+from kiel import settings
 from kiel.clients.admin import version_errors
 from kiel.clients.admin.argument_validation import (
     MAX_INT32,
@@ -45,6 +45,7 @@ from kiel.protocol.delete_topics import DeleteTopicsRequest, DeleteTopicsRespons
 from kiel.protocol.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic
 from kiel.protocol.primitives import NO_UUID
 from kiel.protocol.structs import Struct
+from kiel.runtime import clock, escaping
 from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)

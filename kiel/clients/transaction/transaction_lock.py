@@ -7,12 +7,12 @@ from typing import Any
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import escaping, futures
 from kiel.exc import KielError, TransactionAbortedError, UsageError
-lazy from kiel.background_tasks import BackgroundTasks
+from kiel.runtime import escaping, futures
 lazy from kiel.clients.producer import Producer
 lazy from kiel.clients.transaction import Transaction
-lazy from kiel.producing.transaction_manager import TransactionManager
+lazy from kiel.producing.transactions.manager import TransactionManager
+lazy from kiel.runtime.background_tasks import BackgroundTasks
 
 type OptionalStep = Callable[[], Future[None] | None]
 

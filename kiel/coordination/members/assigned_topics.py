@@ -9,12 +9,12 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import escaping
 from kiel.coordination.offsets import LANE
 from kiel.exc import KielError, UnsupportedVersionError
 from kiel.groups import verdict
-from kiel.log_once import LogOnce
 from kiel.protocol import errors
+from kiel.runtime import escaping
+from kiel.runtime.log_once import LogOnce
 lazy from kiel.coordination.members.heartbeat_member import HeartbeatMember
 lazy from kiel.protocol.schema import Request, Response, Struct
 

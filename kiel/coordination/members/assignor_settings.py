@@ -3,10 +3,11 @@
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from kiel import escaping, settings
+from kiel import settings
 from kiel.coordination.members.checked_assignor import CheckedAssignor
 from kiel.exc import ConfigurationError
 from kiel.groups import CooperativeStickyProtocol, RangeProtocol, RoundRobinProtocol, StickyProtocol
+from kiel.runtime import escaping
 lazy from kiel.groups import GroupMembershipProtocol
 
 log = escaping.logger(__name__)

@@ -14,7 +14,6 @@ from typing import Any
 from tornado import gen, util
 lazy from tornado.concurrent import Future
 
-from kiel import backoff, clock, escaping, futures
 from kiel.cluster import coordinator
 from kiel.coordination.members.member_interface import Member
 from kiel.coordination.offsets import LANE as OFFSETS_LANE
@@ -23,6 +22,7 @@ from kiel.exc import BrokerConnectionError, KielError
 from kiel.groups import actions, events
 from kiel.groups.base_state_machine import LEAVING_SECONDS, Settings
 from kiel.protocol.coordinator import GROUP
+from kiel.runtime import backoff, clock, escaping, futures
 lazy from kiel.connection.connection import Connection
 lazy from kiel.coordination.members.context_interface import ManagedClient, ManagedContext, MemberContext
 lazy from kiel.coordination.subscription import Subscription

@@ -1,10 +1,10 @@
 """An assignment protocol as a member uses it: whoever wrote it, what it does wrong is an AllocationError."""
 import numbers
 
-from kiel import awaitable_results, callback_errors
 from kiel.exc import AllocationError
 from kiel.groups import Subscription
 from kiel.groups.protocol import JavaProtocol
+from kiel.runtime import awaitable_results, callback_errors
 
 
 class CheckedAssignor(object):

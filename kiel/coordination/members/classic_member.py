@@ -29,7 +29,6 @@ import functools
 
 from tornado import gen
 
-from kiel import clock, escaping
 from kiel.coordination import offsets
 from kiel.coordination.members.broker_member import LANE, BrokerMember, machine_settings, rebalance_timeout_ms
 from kiel.coordination.members.checked_assignor import CheckedAssignor
@@ -44,6 +43,7 @@ from kiel.protocol.join_group import JoinGroupRequest, JoinGroupRequestProtocol
 from kiel.protocol.leave_group import LeaveGroupRequest, MemberIdentity
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
 from kiel.protocol.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
+from kiel.runtime import clock, escaping
 
 log = escaping.logger(__name__)
 

@@ -5,9 +5,9 @@ from typing import Protocol
 
 from kiel.consuming.consumer_interface import AnyConsumer, GroupMember
 from kiel.type_aliases import TP
-lazy from kiel.background_tasks import BackgroundTasks
 lazy from kiel.coordination.revocation_gate import RevocationGate
 lazy from kiel.coordination.subscription import Subscription
+lazy from kiel.runtime.background_tasks import BackgroundTasks
 
 
 class PartitionOwner(Protocol):

@@ -9,10 +9,10 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import futures
 from kiel.cluster.deletion_tracker import DeletionTracker
 from kiel.exc import AllocationError
 from kiel.protocol.chunked_decoder import finish
+from kiel.runtime import futures
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.members.checked_assignor import CheckedAssignor
 lazy from kiel.protocol.describe_groups import DescribedGroup, DescribedGroupMember

@@ -6,12 +6,12 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import escaping
 from kiel.coordination.members.broker_member import BrokerMember
 from kiel.exc import AuthorizationError
 from kiel.groups import actions, events
 from kiel.groups.consumer.membership import HeartbeatMembership
 from kiel.protocol import errors
+from kiel.runtime import escaping
 lazy from kiel.coordination.members.context_interface import MemberContext
 lazy from kiel.groups.base_state_machine import Settings
 lazy from kiel.protocol.schema import Request, Response

@@ -21,13 +21,13 @@ from typing import Any
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import escaping, futures
 from kiel.coordination.members.unfenced_member import UnfencedMember
 from kiel.coordination.offsets import NO_GENERATION, CommitGeneration, commit_tags
 from kiel.coordination.partition_lists import describe
 from kiel.coordination.subscription import MISSING_SECONDS
 from kiel.exc import BrokerError, UnknownTopicError
 from kiel.groups import verdict
+from kiel.runtime import escaping, futures
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.commits import Committed
 lazy from kiel.type_aliases import TP

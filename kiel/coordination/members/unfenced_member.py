@@ -4,13 +4,13 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import escaping
 from kiel.coordination import offsets
 from kiel.coordination.members.member_interface import Member
 from kiel.exc import BrokerError, KielError
 from kiel.groups import verdict
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GROUP
+from kiel.runtime import escaping
 lazy from kiel.coordination.group_context import GroupContext
 
 log = escaping.logger(__name__)

@@ -5,7 +5,7 @@ import sys
 import threading
 import traceback
 
-from kiel import clock
+from kiel.runtime import clock
 
 log = logging.getLogger(__name__)
 

@@ -10,9 +10,9 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock, loop_affinity
 from kiel.coordination.offsets import log
 from kiel.coordination.offsets.commit_sender import OVERTAKEN
+from kiel.runtime import clock, loop_affinity
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.commits import Results
 lazy from kiel.coordination.offsets.group_offsets import GroupOffsets

@@ -2,12 +2,12 @@
 
 from collections.abc import Mapping
 
-from kiel import clock
 from kiel.cluster.refusal_tracker import ABANDONED_SECONDS, COUNTED_PAUSE_SECONDS
 from kiel.coordination.offsets import log
 from kiel.coordination.offsets.commits import is_passing
 from kiel.exc import BrokerConnectionError, BrokerError, RequestTimeoutError
-from kiel.log_once import WARN_AFTER_SECONDS
+from kiel.runtime import clock
+from kiel.runtime.log_once import WARN_AFTER_SECONDS
 lazy from kiel.connection import Connection
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.commits import Commits, Results

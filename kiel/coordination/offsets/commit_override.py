@@ -6,8 +6,8 @@ from typing import Any
 from tornado import gen, locks
 from tornado.concurrent import Future
 
-from kiel import futures
 from kiel.exc import BrokerError, DeadlineError
+from kiel.runtime import futures
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.commits import Commits
 lazy from kiel.exc import KielError

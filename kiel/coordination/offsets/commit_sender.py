@@ -79,13 +79,13 @@ from typing import Any
 from tornado import gen, locks
 lazy from tornado.concurrent import Future
 
-from kiel import clock
 from kiel.coordination.offsets import LANE, log
 from kiel.coordination.offsets.commit_outage import CommitOutage
 from kiel.coordination.offsets.offset_requests import oversized
 from kiel.coordination.offsets.shared_backoff import SharedBackoff
 from kiel.exc import BrokerError, CommitFailedError, DeadlineError, KielError
-from kiel.stored_errors import reset_traceback
+from kiel.runtime import clock
+from kiel.runtime.stored_errors import reset_traceback
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.commits import Committed, Results
 lazy from kiel.coordination.offsets.group_offsets import GroupOffsets

@@ -2,7 +2,7 @@
 
 In the metadata of ``process()``, tags follow the deflated data inside the base64 encoding. The tag of
 ``group_start.py`` must come last, because kiel 0.13 and earlier look for it only there. That of
-``consuming/fingerprints.py`` comes first.
+``consuming/partitions/fingerprints.py`` comes first.
 """
 
 import base64

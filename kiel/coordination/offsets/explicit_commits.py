@@ -6,11 +6,11 @@ from typing import Any
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import clock, futures
 from kiel.cluster.deadline_errors import timed_out
 from kiel.coordination.offsets.commit_sender import UNCONFIRMED
 from kiel.coordination.offsets.retry_policy import backoff_or_raise
 from kiel.exc import DeadlineError
+from kiel.runtime import clock, futures
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.group_offsets import GroupOffsets
 lazy from kiel.type_aliases import TP

@@ -7,12 +7,12 @@ non-retriable error, the next attempt may come only with the next record, and th
 import collections
 from typing import Any
 
-from kiel import clock
 from kiel.cluster.remedies import remedy
 from kiel.coordination.offsets.commits import is_passing
 from kiel.exc import BrokerConnectionError, BrokerError, error_name
-from kiel.log_once import WARN_AFTER_SECONDS
 from kiel.protocol import errors
+from kiel.runtime import clock
+from kiel.runtime.log_once import WARN_AFTER_SECONDS
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.exc import KielError
 lazy from kiel.type_aliases import TP

@@ -6,9 +6,9 @@ from typing import Any
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import clock, futures
 from kiel.coordination.offsets import log
 from kiel.protocol.offset_commit import OffsetCommitRequest
+from kiel.runtime import clock, futures
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.group_offsets import GroupOffsets
 lazy from kiel.type_aliases import TP

@@ -5,10 +5,10 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock
 from kiel.coordination.offsets.retry_policy import backoff_or_raise
 from kiel.coordination.offsets.shared_backoff import SharedBackoff
 from kiel.exc import KielError
+from kiel.runtime import clock
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.commits import Committed
 lazy from kiel.coordination.offsets.offset_requests import OffsetRequests

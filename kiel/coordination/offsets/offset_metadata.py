@@ -2,8 +2,8 @@
 
 from collections.abc import Mapping
 
-from kiel.consuming import fingerprints
-from kiel.consuming.leader_epochs import UNKNOWN
+from kiel.consuming.partitions import fingerprints
+from kiel.consuming.partitions.leader_epochs import UNKNOWN
 from kiel.coordination.offsets import commit_tags
 from kiel.coordination.offsets.commits import Committed
 from kiel.protocol import errors

@@ -12,13 +12,13 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock, escaping, futures
 from kiel.coordination.offsets import NO_GENERATION, commit_tags
 from kiel.coordination.offsets.offset_restorer import OffsetRestorer
 from kiel.coordination.partition_lists import chunks
 from kiel.groups import verdict
-from kiel.log_once import LogOnce
 from kiel.protocol.offset_commit import OffsetCommitRequest
+from kiel.runtime import clock, escaping, futures
+from kiel.runtime.log_once import LogOnce
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.commits import Committed
 lazy from kiel.coordination.offsets.group_offsets import GroupOffsets

@@ -8,12 +8,12 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import escaping
 from kiel.coordination.partition_lists import describe
 from kiel.exc import KielError
 from kiel.groups import verdict
-from kiel.log_once import LogOnce
 from kiel.protocol import errors
+from kiel.runtime import escaping
+from kiel.runtime.log_once import LogOnce
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.commits import Committed
 lazy from kiel.type_aliases import TP

@@ -12,21 +12,21 @@ from typing import Any
 from kazoo.exceptions import KazooException, NoAuthError, NoNodeError
 from tornado import gen
 
-from kiel import clock, escaping, futures
 from kiel.coordination.offsets.commits import Committed
 from kiel.coordination.offsets.offset_recommit import STEPS
 from kiel.coordination.partition_lists import chunks
 from kiel.exc import BrokerConnectionError, KielError
 from kiel.groups.protocol import by_topic, committed_by_topic
-from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.coordinator import GroupCoordinatorRequest
 from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
 from kiel.protocol.offset_fetch import LISTS_ALL, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
+from kiel.runtime import clock, escaping, futures
+from kiel.runtime.log_once import LogOnce
 from kiel.zookeeper.group_pause import PauseLock
-lazy from kiel.background_tasks import BackgroundTasks
 lazy from kiel.connection.connection import Connection
 lazy from kiel.consuming.consumer_interface import Consumer
+lazy from kiel.runtime.background_tasks import BackgroundTasks
 lazy from kiel.type_aliases import TP
 lazy from kiel.zookeeper.allocator import PartitionAllocator
 

@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
-from kiel import clock
 from kiel.cluster.deadline_errors import timed_out
 from kiel.coordination.offsets.commits import is_passing
+from kiel.runtime import clock
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.exc import KielError
 

@@ -6,9 +6,9 @@ from typing import Any
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import clock, futures
 from kiel.groups import verdict
-lazy from kiel.background_tasks import BackgroundTasks
+from kiel.runtime import clock, futures
+lazy from kiel.runtime.background_tasks import BackgroundTasks
 
 
 class SharedBackoff:

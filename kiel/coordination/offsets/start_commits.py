@@ -11,11 +11,11 @@ from typing import Any
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import escaping, futures
 from kiel.coordination.offsets.commits import Committed
 from kiel.coordination.partition_lists import describe, sort
 from kiel.exc import BrokerError, KielError, UnknownTopicError
 from kiel.protocol.list_offsets import LATEST
+from kiel.runtime import escaping, futures
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.group_offsets import GroupOffsets
 lazy from kiel.coordination.offsets.offset_fetcher import Fetched

@@ -9,11 +9,11 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import escaping
 from kiel.coordination.offsets import LANE
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
+from kiel.runtime import escaping
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.type_aliases import TP
 

@@ -16,17 +16,16 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock, escaping
-from kiel.consuming import error_verdicts
-from kiel.consuming.record_deserializer import is_transient
 from kiel.coordination.skips import range_messages
 from kiel.coordination.skips.range_grant import LEASE_SECONDS, RangeGrant
 from kiel.coordination.skips.skip_channel import CONFIRMED, GROUP_SUFFIX, READY, REQUESTED, SKIPPED, SkipChannel
 from kiel.exc import AuthorizationError, BrokerConnectionError, DeadlineError, KielError, NoBrokersError, Reject
-lazy from kiel.background_tasks import BackgroundTasks
+from kiel.runtime import clock, error_verdicts, escaping
+from kiel.serde.record_deserializer import is_transient
 lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.consumer_interface import Consumer
-lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.consuming.partitions.partition import PartitionReader
+lazy from kiel.runtime.background_tasks import BackgroundTasks
 lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)

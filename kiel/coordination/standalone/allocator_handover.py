@@ -11,11 +11,11 @@ from typing import Any
 
 from tornado import gen, locks
 
-from kiel import clock, escaping
-lazy from kiel.background_tasks import BackgroundTasks
+from kiel.runtime import clock, escaping
 lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.consumer_interface import Consumer
 lazy from kiel.coordination.offsets.paused_offsets import PausedOffsets
+lazy from kiel.runtime.background_tasks import BackgroundTasks
 lazy from kiel.type_aliases import TP
 lazy from kiel.zookeeper.allocator import PartitionAllocator
 

@@ -7,11 +7,11 @@ from typing import Any
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel import clock, futures
 from kiel.consuming.standalone_assignment import LOOKUP_SECONDS
 from kiel.coordination.standalone.subscribed_assignment import SubscribedAssignment
 from kiel.exc import UnknownTopicError
-from kiel.stored_errors import reset_traceback
+from kiel.runtime import clock, futures
+from kiel.runtime.stored_errors import reset_traceback
 lazy from kiel.consuming.starting_partitions import Start
 
 

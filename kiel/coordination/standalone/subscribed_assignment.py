@@ -4,15 +4,15 @@ from collections.abc import Callable
 
 lazy from tornado.concurrent import Future
 
-from kiel import futures
 from kiel.consuming.standalone_assignment import StandaloneAssignment, later_start
 from kiel.protocol.list_offsets import LATEST
-lazy from kiel.background_tasks import BackgroundTasks
+from kiel.runtime import futures
 lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.consumer_interface import Consumer
-lazy from kiel.consuming.partition import PartitionReader
+lazy from kiel.consuming.partitions.partition import PartitionReader
 lazy from kiel.consuming.starting_partitions import Start
 lazy from kiel.coordination.subscription import Subscription
+lazy from kiel.runtime.background_tasks import BackgroundTasks
 
 
 class SubscribedAssignment(StandaloneAssignment):

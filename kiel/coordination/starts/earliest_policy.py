@@ -21,14 +21,14 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import futures
-from kiel.consuming import new_partition_offsets
+from kiel.consuming.offsets import new_partition_offsets
 from kiel.coordination.offsets.commits import Committed, is_passing
 from kiel.coordination.partition_lists import PARTITIONS_PER_REQUEST, chunks
 from kiel.coordination.starts import group_start
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST
+from kiel.runtime import futures
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.offset_fetcher import Fetched
 lazy from kiel.coordination.starts.group_start import GroupStart

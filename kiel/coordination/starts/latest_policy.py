@@ -41,8 +41,7 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock, futures
-from kiel.consuming.new_partition_offsets import CLOCK_SKEW_MS
+from kiel.consuming.offsets.new_partition_offsets import CLOCK_SKEW_MS
 from kiel.coordination.partition_lists import PARTITIONS_PER_REQUEST, chunks
 from kiel.coordination.starts import group_start
 from kiel.coordination.starts.group_start import GroupStart
@@ -50,6 +49,7 @@ from kiel.coordination.starts.skipped_records import NO_COMMIT, NO_OFFSET, OLD_T
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST, LATEST
+from kiel.runtime import clock, futures
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.offset_fetcher import Fetched
 lazy from kiel.type_aliases import TP

@@ -11,15 +11,15 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import escaping, futures
-from kiel.consuming import new_partition_offsets
+from kiel.consuming.offsets import new_partition_offsets
 from kiel.coordination.offsets.commits import is_passing
 from kiel.coordination.partition_lists import describe
 from kiel.coordination.starts import old_partitions, skipped_records
 from kiel.coordination.starts.latest_policy import LatestPolicy
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import EARLIEST, LATEST
-lazy from kiel.consuming.partition import PartitionReader
+from kiel.runtime import escaping, futures
+lazy from kiel.consuming.partitions.partition import PartitionReader
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.offset_fetcher import Fetched
 lazy from kiel.coordination.starts.latest_policy import Lookup, TopicCommits

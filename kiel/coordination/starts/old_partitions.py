@@ -9,8 +9,8 @@ from typing import Any
 
 from tornado import gen
 
-from kiel.consuming import offsets
-from kiel.consuming.new_partition_offsets import offsets_at, read_offset
+from kiel.consuming.offsets import offsets
+from kiel.consuming.offsets.new_partition_offsets import offsets_at, read_offset
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import LATEST
 lazy from kiel.consuming.consumer_interface import Consumer

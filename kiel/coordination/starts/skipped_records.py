@@ -8,12 +8,12 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import escaping
 from kiel.cluster import kraft_migration
-from kiel.consuming import new_partition_offsets, retriable_errors
+from kiel.consuming.offsets import new_partition_offsets, retriable_errors
 from kiel.coordination.partition_lists import PARTITIONS_PER_REQUEST, chunks, describe
 from kiel.exc import KielError
 from kiel.protocol.list_offsets import EARLIEST
+from kiel.runtime import escaping
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets
 lazy from kiel.type_aliases import TP

@@ -9,9 +9,8 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import futures
-from kiel.consuming import retriable_errors
-from kiel.consuming.offsets import RESETS
+from kiel.consuming.offsets import retriable_errors
+from kiel.consuming.offsets.offsets import RESETS
 from kiel.coordination.offsets import commit_tags
 from kiel.coordination.offsets.commits import Committed, is_passing
 from kiel.coordination.partition_lists import PARTITIONS_PER_REQUEST, chunks, sort
@@ -22,7 +21,8 @@ from kiel.coordination.starts.zookeeper_offsets import ZookeeperOffsets
 from kiel.exc import KielError, NoOffsetsError
 from kiel.groups.protocol import by_topic
 from kiel.protocol.list_offsets import EARLIEST, LATEST
-lazy from kiel.consuming.partition import PartitionReader
+from kiel.runtime import futures
+lazy from kiel.consuming.partitions.partition import PartitionReader
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.offset_fetcher import Fetched
 lazy from kiel.type_aliases import TP

@@ -10,9 +10,8 @@ from typing import Any
 
 from tornado import gen, locks
 
-from kiel import escaping
 from kiel.cluster import kraft_migration, offset_fetch_guard
-from kiel.consuming.new_partition_offsets import offsets_at
+from kiel.consuming.offsets.new_partition_offsets import offsets_at
 from kiel.coordination.partition_lists import describe
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic
@@ -21,6 +20,7 @@ from kiel.protocol.describe_quorum import DescribeQuorumRequest
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestTopic
 from kiel.protocol.share_fetch import ShareFetchRequest
+from kiel.runtime import escaping
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.protocol.offset_fetch import OffsetFetchResponse
 lazy from kiel.type_aliases import TP

@@ -5,8 +5,8 @@ from collections.abc import Collection
 from kiel.coordination.transactions.loop_input import LoopInput
 from kiel.exc import ClosedError, CommitFailedError, DeadlineError, KielError, UnknownTopicError, UsageError
 from kiel.groups import verdict
-from kiel.producing.transaction_requests import GroupMetadata
-from kiel.stored_errors import reset_traceback
+from kiel.producing.transactions.requests import GroupMetadata
+from kiel.runtime.stored_errors import reset_traceback
 lazy from kiel.consuming.delivered_offsets import DeliveredOffsets, TransactionOwner
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets import CommitGeneration

@@ -10,15 +10,15 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import escaping
 from kiel.coordination.members.assigned_topics import read_description
 from kiel.coordination.offsets import LANE
 from kiel.exc import KielError
 from kiel.groups import verdict
-from kiel.log_once import LogOnce
 from kiel.protocol import errors
 from kiel.protocol.consumer_group_describe import ConsumerGroupDescribeRequest
 from kiel.protocol.describe_groups import DescribeGroupsRequest
+from kiel.runtime import escaping
+from kiel.runtime.log_once import LogOnce
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.protocol.schema import Request
 

@@ -6,7 +6,7 @@ some states of a broker's group protocol.
 
 from collections.abc import Callable
 
-from kiel import clock, escaping
+from kiel.runtime import clock, escaping
 lazy from kiel.coordination.group_context import GroupContext
 
 log = escaping.logger(__name__)

@@ -26,11 +26,11 @@ from typing import Any, NamedTuple
 
 from tornado import gen
 
-from kiel import escaping, futures
-from kiel.consuming.leader_epochs import UNKNOWN
+from kiel.consuming.partitions.leader_epochs import UNKNOWN
 from kiel.coordination.offsets import commit_tags
 from kiel.coordination.offsets.commits import Committed
-from kiel.log_once import LogOnce
+from kiel.runtime import escaping, futures
+from kiel.runtime.log_once import LogOnce
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.type_aliases import TP
 lazy from kiel.zookeeper.allocator import PartitionAllocator

@@ -18,9 +18,9 @@ from typing import Any
 from kazoo.exceptions import KazooException
 from tornado import gen
 
-from kiel import clock, escaping
 from kiel.groups.protocol import by_topic
-from kiel.log_once import LogOnce
+from kiel.runtime import clock, escaping
+from kiel.runtime.log_once import LogOnce
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.zookeeper_groups.zookeeper_member import ZookeeperMember
 lazy from kiel.type_aliases import TP

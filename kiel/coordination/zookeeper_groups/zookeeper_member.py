@@ -10,7 +10,6 @@ import collections
 
 from tornado import gen
 
-from kiel import clock, escaping, futures
 from kiel.coordination.members.unfenced_member import UnfencedMember
 from kiel.coordination.offsets import NO_GENERATION, CommitGeneration, commit_tags
 from kiel.coordination.zookeeper_groups import kafka_members
@@ -18,6 +17,7 @@ from kiel.coordination.zookeeper_groups.poll_timer import WARNING_SECONDS, PollT
 from kiel.coordination.zookeeper_groups.saved_offsets import SavedOffsets
 from kiel.coordination.zookeeper_groups.unread_partitions import NOT_POLLED, UnreadPartitions
 from kiel.groups import verdict
+from kiel.runtime import clock, escaping, futures
 from kiel.zookeeper import membership
 from kiel.zookeeper.session import DOUBT_SECONDS
 from kiel.zookeeper.transitions import HELD, STARTED, UNCONFIRMED

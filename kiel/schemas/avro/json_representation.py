@@ -10,8 +10,8 @@ import uuid
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from kiel import escaping
-from kiel.log_once import LogOnce
+from kiel.runtime import escaping
+from kiel.runtime.log_once import LogOnce
 from kiel.schemas import exact_json
 from kiel.schemas.avro import unions
 from kiel.schemas.avro.schema import AvroType, short_name

@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 from tornado.concurrent import Future
 
-from kiel import futures
 from kiel.protocol import describe_groups, heartbeat, join_group, leave_group, sync_group
+from kiel.runtime import futures
 from kiel.testing.apis.groups import group_error
 from kiel.testing.state.classic_group import STABLE, ClassicGroup
 from kiel.testing.state.errors import codes

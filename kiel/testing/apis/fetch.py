@@ -7,8 +7,8 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock
 from kiel.protocol import fetch, list_offsets, offset_for_leader_epoch
+from kiel.runtime import clock
 from kiel.testing.state.errors import ApiError, codes
 lazy from kiel.protocol.fetch import FetchRequest
 lazy from kiel.protocol.list_offsets import OffsetRequest, OffsetResponse

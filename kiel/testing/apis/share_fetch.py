@@ -7,8 +7,8 @@ from typing import Any
 
 from tornado import gen
 
-from kiel import clock
 from kiel.protocol import errors, share_acknowledge, share_fetch
+from kiel.runtime import clock
 from kiel.testing.apis.share_groups import share_group
 from kiel.testing.state.errors import ApiError, attempt, codes
 lazy from kiel.protocol.schema import Struct

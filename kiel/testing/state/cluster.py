@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from tornado import locks
 
-from kiel import escaping
+from kiel.runtime import escaping
 from kiel.testing.state import configs
 from kiel.testing.state.broker_configs import (
     BROKER,

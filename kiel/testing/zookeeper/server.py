@@ -8,8 +8,8 @@ from typing import Any
 from kazoo.exceptions import UnimplementedError
 from tornado import gen, iostream, netutil, tcpserver
 
-from kiel import escaping, futures
 from kiel.exc import ProtocolError
+from kiel.runtime import escaping, futures
 from kiel.testing.server import BrokerTimers
 from kiel.testing.zookeeper import wire
 from kiel.testing.zookeeper.state import ZooKeeperState

@@ -4,11 +4,12 @@ import heapq
 import itertools
 from collections.abc import Callable, Iterator
 
-from kiel import Record, clock, escaping, futures
-from kiel.clients import internal_api
+from kiel import Record
+from kiel.clients.internal import internal_api
 from kiel.clients.single import SingleConsumer
-from kiel.consuming.deserializer_holds import OUTAGE, classify
+from kiel.consuming.fetching.deserializer_holds import OUTAGE, classify
 from kiel.exc import DeadlineError, DeserializationError
+from kiel.runtime import clock, escaping, futures
 
 # A record, and its size in bytes
 SizedRecord = tuple[Record, int]

@@ -14,7 +14,7 @@ from typing import Any
 
 from tornado import concurrent, http1connection, iostream, web, websocket
 
-from kiel import awaitable_results, futures
+from kiel.runtime import awaitable_results, futures
 from kiel.web.stream import messages
 
 # OpenSSL rejects a shorter retry of a write, and Tornado retries with at most this much on Windows.

@@ -9,10 +9,10 @@ from tornado import gen
 
 import kiel
 from kiel.protocol.elect_leaders import ElectLeadersResponse, PartitionResult, ReplicaElectionResult
+from tests.clients.admin.scripted_admin import SCRIPTED
 from tests.support.error_codes import code_of
 from tests.support.loop import on_loop
 from tests.support.scripted import KAFKA_0_11, Error, HangUp, Never, ScriptedCluster
-from tests.support.scripted_admin import SCRIPTED
 from tests.support.waiting import failure, until
 
 

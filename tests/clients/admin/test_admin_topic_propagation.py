@@ -6,11 +6,11 @@ import math
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
+from tests.clients.admin.scripted_admin import SCRIPTED
 from tests.support.asyncio_loop import async_test
 from tests.support.error_codes import code_of
 from tests.support.scripted import KAFKA_0_10, KAFKA_4_4, Error, HangUp, Never, ScriptedCluster
-from tests.support.scripted_admin import SCRIPTED
 from tests.support.waiting import until
 
 VERSIONS = dict(KAFKA_4_4, create_partitions=(0, 3))

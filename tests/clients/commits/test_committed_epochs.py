@@ -3,8 +3,8 @@
 import pytest
 from tornado import gen
 
-from kiel import clock
 from kiel.exc import NoOffsetsError
+from kiel.runtime import clock
 from tests.support import scripted
 from tests.support.clients import member_of
 from tests.support.group_scripts import append, code, committed, scripted_group

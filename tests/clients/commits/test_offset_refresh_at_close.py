@@ -6,8 +6,8 @@ import contextlib
 import pytest
 
 import kiel
-from kiel import clock
 from kiel.coordination.offsets import offset_recommit
+from kiel.runtime import clock
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import member_of
 from tests.support.intercepting_proxy import InterceptingProxy

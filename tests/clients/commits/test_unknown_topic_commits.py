@@ -3,8 +3,8 @@
 import pytest
 from tornado import gen
 
-from kiel import clock
 from kiel.exc import DeadlineError, UnknownTopicError
+from kiel.runtime import clock
 from tests.support.clients import member_of
 from tests.support.group_scripts import Bearing, append, check_rates, code, committed, scripted_group
 from tests.support.loop import on_loop

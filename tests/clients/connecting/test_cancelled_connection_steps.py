@@ -6,9 +6,10 @@ import socket
 import pytest
 from tornado import tcpclient
 
-from kiel import Producer, clock
+from kiel import Producer
 from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse
 from kiel.protocol.sasl_handshake import SaslHandshakeResponse
+from kiel.runtime import clock
 from kiel.sasl import Mechanism, OAuthBearer
 from tests.support.scripted import ScriptedBroker
 from tests.support.waiting import until

@@ -9,13 +9,13 @@ from tornado.httpserver import HTTPServer
 from tornado.testing import bind_unused_port
 
 import kiel
-from kiel import clock
 from kiel.exc import AuthenticationError, BufferFullError, ClosedError, DeadlineError, ProduceError, UsageError
+from kiel.runtime import clock
 from kiel.sasl import Plain
 from kiel.web import TopicStream, TopicStreamHandler, check_health
-from tests.support import background_connection
+from tests.clients.connecting import background_connection
+from tests.clients.connecting.background_connection import CONSUMERS, UNREACHABLE, next_batch
 from tests.support.accounts import Accounts
-from tests.support.background_connection import CONSUMERS, UNREACHABLE, next_batch
 from tests.support.clients import grouped_consumer_of
 from tests.support.kafka import free_ports
 from tests.support.loop import on_loop

@@ -3,10 +3,11 @@
 import pytest
 from tornado import gen
 
-from kiel import AuthenticationError, Producer, SingleConsumer, clock
+from kiel import AuthenticationError, Producer, SingleConsumer
 from kiel.exc import NoBrokersError
 from kiel.protocol.sasl_authenticate import SaslAuthenticateResponse
 from kiel.protocol.sasl_handshake import SaslHandshakeResponse
+from kiel.runtime import clock
 from kiel.sasl import OAuthBearer
 from tests.support.clients import SHORT_TIMEOUTS
 from tests.support.loop import on_loop

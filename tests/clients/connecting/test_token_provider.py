@@ -3,7 +3,8 @@
 import pytest
 from tornado import gen
 
-from kiel import AuthenticationError, KielError, Producer, SingleConsumer, clock
+from kiel import AuthenticationError, KielError, Producer, SingleConsumer
+from kiel.runtime import clock
 from kiel.sasl import OAuthBearer, TokenProvider
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedBroker

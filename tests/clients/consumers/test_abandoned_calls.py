@@ -14,9 +14,9 @@ from tornado import gen, ioloop
 from tornado.concurrent import Future
 
 import kiel
-from kiel import clock
 from kiel.clients.consumer import BaseConsumer
 from kiel.groups.cooperative import CooperativeStickyProtocol
+from kiel.runtime import clock
 from kiel.testing import EmbeddedCluster
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import connected, member_of

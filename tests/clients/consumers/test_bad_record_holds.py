@@ -9,7 +9,7 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from kiel.testing import EmbeddedCluster
 from kiel.web import check_health
 from tests.support.asyncio_loop import async_test

@@ -4,7 +4,8 @@ import pytest
 from tornado import gen, locks
 
 import kiel
-from kiel import SingleConsumer, clock
+from kiel import SingleConsumer
+from kiel.runtime import clock
 from kiel.testing import EmbeddedCluster
 from tests.support.clients import connected, consumer_of, member_of
 from tests.support.loop import on_loop

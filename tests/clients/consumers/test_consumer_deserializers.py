@@ -8,8 +8,8 @@ import pytest
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import clock
 from kiel.exc import ConfigurationError, DeserializationError, Retry
+from kiel.runtime import clock
 from tests.support.batches import batch
 from tests.support.clients import grouped_member_of, member_of
 from tests.support.group_scripts import Bearing, append, committed, scripted_group

@@ -3,8 +3,8 @@
 import pytest
 
 from kiel.protocol import records
-from tests.consuming.test_delivery import delivery, gather
-from tests.consuming.test_partition import at, fed, reader_at
+from tests.consuming.fetching.test_delivery import delivery, gather
+from tests.consuming.partitions.test_partition import at, fed, reader_at
 from tests.support.batches import batch
 from tests.support.consuming import gathered
 from tests.support.loop import on_loop

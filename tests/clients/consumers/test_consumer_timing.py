@@ -3,8 +3,9 @@
 import pytest
 from tornado import gen
 
-from kiel import SingleConsumer, clock
+from kiel import SingleConsumer
 from kiel.exc import ClosedError
+from kiel.runtime import clock
 from tests.support.batches import batch
 from tests.support.clients import consumer_of
 from tests.support.consuming import gathered

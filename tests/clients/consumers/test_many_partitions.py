@@ -52,7 +52,7 @@ async def calls_per_live_record(partitions):
         profile.disable()
         await consumer.close()
         await processing
-    package = os.path.join(os.path.dirname(kiel.__file__), "processing")
+    package = os.path.join(os.path.dirname(kiel.__file__), "handlers")
     return sum(row[1] for (path, _, _), row in pstats.Stats(profile).stats.items() if path.startswith(package)) / 50
 
 

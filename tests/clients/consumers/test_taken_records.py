@@ -11,7 +11,7 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from kiel.testing import EmbeddedCluster
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import connected, member_of

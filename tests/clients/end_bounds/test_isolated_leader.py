@@ -3,7 +3,7 @@
 import pytest
 
 import kiel
-from kiel import clock
+from kiel.runtime import clock
 from kiel.testing import EmbeddedCluster
 from tests.support.asyncio_loop import async_test
 from tests.support.batches import batch_of

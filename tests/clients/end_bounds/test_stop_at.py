@@ -8,10 +8,10 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel import clock
 from kiel.consuming.consume_call import CallArguments
 from kiel.consuming.stop_at import PROGRESS_SECONDS
 from kiel.consuming.stop_condition import StopCondition
+from kiel.runtime import clock
 from kiel.web import health
 from tests.clients.test_consumer_py3 import run
 from tests.support import ranges

@@ -5,7 +5,8 @@ from tornado import gen
 from tornado.concurrent import Future
 
 import kiel
-from kiel import exc, futures
+from kiel import exc
+from kiel.runtime import futures
 from tests.support.clients import SCRIPTED, connected, consumer_of
 from tests.support.group_scripts import scripted_group
 from tests.support.loop import on_loop

@@ -15,7 +15,7 @@ import atexit, concurrent.futures, multiprocessing, sys
 from tornado import ioloop
 import kiel
 from kiel.clients import producer
-from kiel.clients.blocking import process_hooks
+from kiel.blocking import process_hooks
 
 producer.LAST_MS = process_hooks.EXIT_TIMEOUT_MS = 60000  # for a busy machine
 
@@ -48,7 +48,7 @@ import atexit, sys
 atexit.register(lambda: producer.produce("events", "last"))
 producer = kiel.BlockingProducer(sys.argv[1], linger_ms=60000)
 producer.produce("events", "first")
-sys.modules["kiel.clients.blocking.process_hooks"].EXIT_TIMEOUT_MS = 60000  # for a busy machine
+sys.modules["kiel.blocking.process_hooks"].EXIT_TIMEOUT_MS = 60000  # for a busy machine
 """
 
 
@@ -79,7 +79,7 @@ def test_exit_flush_precedes_the_shutdown_of_logging(tmp_path, refusing_address)
     source = """
 import logging, sys
 import kiel
-from kiel.clients.blocking import process_hooks
+from kiel.blocking import process_hooks
 
 process_hooks.EXIT_TIMEOUT_MS = 10
 logging.basicConfig(filename=sys.argv[2], filemode="w")

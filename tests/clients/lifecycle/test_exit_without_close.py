@@ -18,7 +18,7 @@ atexit.register(lambda: [hook() for hook in last_hooks])
 
 from tornado import autoreload, gen, ioloop
 import kiel
-from kiel.clients import exit_hooks
+from kiel.runtime import exit_hooks
 
 logging.basicConfig(level=logging.ERROR)
 exit_hooks.LEAVE_SECONDS = 30  # for a busy machine

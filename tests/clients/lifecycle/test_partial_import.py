@@ -6,7 +6,7 @@ import types
 import pytest
 
 import kiel
-from kiel.clients import exit_hooks
+from kiel.runtime import exit_hooks
 from tests.support.asyncio_loop import async_test
 
 

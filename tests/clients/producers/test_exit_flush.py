@@ -11,7 +11,8 @@ PROGRAM = """
 import sys, threading
 from tornado import gen, ioloop, netutil
 import kiel
-from kiel.clients import exit_flush, producer as producer_module
+from kiel.producing import exit_flush
+from kiel.clients import producer as producer_module
 
 _, broker, situation = sys.argv
 # A busy machine may be slow.

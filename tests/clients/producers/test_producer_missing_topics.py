@@ -6,9 +6,10 @@ import itertools
 import pytest
 from tornado import gen
 
-from kiel import clock, exc
+from kiel import exc
 from kiel.producing import intake
 from kiel.producing.intake import CREATION_SECONDS
+from kiel.runtime import clock
 from tests.clients.test_producer import connected
 from tests.support.logs import values_in
 from tests.support.loop import on_loop

@@ -4,7 +4,8 @@ import itertools
 
 import pytest
 
-from kiel import exc, futures
+from kiel import exc
+from kiel.runtime import futures
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.transaction_helpers import (

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 import kiel
-from kiel.clients import internal_api
-from kiel.consuming.partition import PartitionReader
+from kiel.clients.internal import internal_api
+from kiel.consuming.partitions.partition import PartitionReader
 from kiel.protocol.list_offsets import EARLIEST
 from tests.support.clients import addresses_of, member_of
 from tests.support.group_scripts import append, scripted_group

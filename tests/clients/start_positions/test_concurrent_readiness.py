@@ -6,7 +6,7 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel.clients import readiness
+from kiel.clients.internal import readiness
 from tests.support.loop import on_loop
 
 

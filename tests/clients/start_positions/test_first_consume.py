@@ -3,7 +3,8 @@
 import pytest
 from tornado import gen
 
-from kiel import SingleConsumer, clock
+from kiel import SingleConsumer
+from kiel.runtime import clock
 from tests.support.clients import consumer_of, member_of
 from tests.support.group_scripts import append, scripted_group
 from tests.support.loop import on_loop

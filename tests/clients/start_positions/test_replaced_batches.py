@@ -3,9 +3,9 @@
 import pytest
 from tornado import gen
 
-from kiel.consuming import fingerprints
-from kiel.log_once import WARN_AFTER_SECONDS
+from kiel.consuming.partitions import fingerprints
 from kiel.protocol.fetch import FetchResponse
+from kiel.runtime.log_once import WARN_AFTER_SECONDS
 from tests.support import batches
 from tests.support.clients import GROUP, member_of
 from tests.support.consuming import gathered

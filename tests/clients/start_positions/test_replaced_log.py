@@ -4,7 +4,8 @@ import pytest
 from tornado import gen
 
 import kiel
-from kiel.consuming import fingerprints, log_check
+from kiel.consuming.fetching import log_check
+from kiel.consuming.partitions import fingerprints
 from kiel.protocol import records
 from kiel.protocol.fetch import FetchableTopicResponse, FetchResponse, PartitionData
 from tests.support.clients import GROUP, SCRIPTED, consumer_of, member_of

@@ -9,7 +9,7 @@ import pytest
 
 import kiel
 from kiel.coordination.starts import group_start, latest_policy
-from kiel.processing import commit_metadata
+from kiel.handlers.tracker import commit_metadata
 from tests.support.processing_helpers import CONSUMER_DEFAULTS
 from tests.support.waiting import until
 from tests.support.zookeeper import LONG_SESSION_MS

@@ -8,10 +8,10 @@ from kiel import ManagedConsumer, exc
 from kiel.clients.client import Client
 from kiel.protocol import errors, offset_commit, offset_fetch
 from kiel.testing import EmbeddedCluster
+from tests.clients.subclasses.offset_store import Store
 from tests.support import admin
 from tests.support.clients import connected
 from tests.support.loop import on_loop
-from tests.support.offset_store import Store
 from tests.support.own_group import OwnOffsetsConsumer
 from tests.support.waiting import failure, until
 

@@ -9,8 +9,8 @@ import pytest
 
 import kiel
 from kiel.web import check_health, health
+from tests.clients.subscriptions.container_sizes import container_sizes
 from tests.support import subscriptions
-from tests.support.container_sizes import container_sizes
 from tests.support.subscriptions import MANAGED, collect, subscribe
 from tests.support.waiting import until
 

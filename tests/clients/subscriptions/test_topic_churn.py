@@ -11,9 +11,9 @@ from kiel.consuming import assignment
 from kiel.coordination import subscription
 from kiel.exc import KielError
 from tests.clients import test_grouped
+from tests.clients.subscriptions.container_sizes import container_sizes
 from tests.support.batches import batch
 from tests.support.clients import grouped_member_of, member_of
-from tests.support.container_sizes import container_sizes
 from tests.support.loop import on_loop
 from tests.support.scripted import ScriptedCluster
 from tests.support.waiting import until

@@ -8,8 +8,8 @@ import pytest
 from tornado import gen
 from tornado.concurrent import Future
 
-from kiel import clock
 from kiel.exc import DeadlineError, UnknownTopicError
+from kiel.runtime import clock
 from tests.clients.test_grouped import OVER, SESSION_MS, an_app_at_work, are_shared, feed, owned
 from tests.support.clients import grouped_member_of
 from tests.support.group_scripts import Bearing, committed, scripted_group

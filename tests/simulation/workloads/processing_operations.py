@@ -5,7 +5,7 @@ import contextlib
 import functools
 
 import kiel
-from kiel.processing.dead_letters import for_replay
+from kiel.handlers.failures.dead_letters import for_replay
 from kiel.protocol import records
 from kiel.testing.state import batch_format
 from kiel.testing.state.errors import InjectedError, codes

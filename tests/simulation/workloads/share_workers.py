@@ -6,7 +6,7 @@ import functools
 import itertools
 
 import kiel
-from kiel import futures
+from kiel.runtime import futures
 from tests.simulation import situations
 from tests.simulation.checks.share_locks import RACE_SECONDS
 from tests.simulation.process import CallCancelled

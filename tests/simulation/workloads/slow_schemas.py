@@ -2,7 +2,7 @@
 
 import asyncio
 
-from kiel.serde_interface import Deferred, NotReady, Serde
+from kiel.serde.interface import Deferred, NotReady, Serde
 from tests.simulation.history import FAULT, record_id
 
 # Records with consecutive ids share a schema.

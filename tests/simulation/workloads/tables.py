@@ -7,7 +7,7 @@ import json
 import logging
 
 import kiel
-from kiel.clients import table as table_module
+from kiel import table as table_module
 from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation import knobs
 from tests.simulation.checks.tables import FAULT_EFFECT_SECONDS, is_caught_up

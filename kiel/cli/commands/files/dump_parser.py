@@ -4,7 +4,7 @@ import base64
 from typing import Any
 
 from kiel.cli.commands.files.line_formats import Attributes, Records, Refused, shown, to_bytes
-from kiel.clients.record_serialization import loads_utf8
+from kiel.serde.record_serialization import loads_utf8
 
 _DATA_FIELDS = {"key", "key_base64", "key_types", "value", "value_base64", "value_types"}
 _OTHER_FIELDS = {"topic", "partition", "offset", "timestamp", "headers"}

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from kiel.cli.commands.files.text_decoder import BINARY, unreadable
-from kiel.clients.record_serialization import from_json
+from kiel.serde.record_serialization import from_json
 
 # The maximum number of input characters quoted in an error.
 MAX_QUOTED_CHARACTERS = 60

@@ -10,8 +10,8 @@ from kiel import RecordMetadata
 from kiel.cli import error_rewriting
 from kiel.cli.commands.files.line_formats import Attributes, Records
 from kiel.clients.producer import Producer
-from kiel.clients.record_timestamps import copied_timestamp
 from kiel.exc import BrokerError, ProduceError, RecordTooLargeError
+from kiel.producing.record_timestamps import copied_timestamp
 
 # The maximum number of chunks in flight. A chunk holds some or all of the records from one read.
 MAX_CHUNKS_IN_FLIGHT = 16

@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from kiel import Record
 from kiel.cli.commands import output
-from kiel.processing.dead_letters import ERROR_TYPE
+from kiel.handlers.failures.dead_letters import ERROR_TYPE
 
 
 class ErrorCount(NamedTuple):

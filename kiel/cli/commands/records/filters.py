@@ -8,7 +8,7 @@ from typing import Any
 
 from kiel import Record
 from kiel.cli.commands import command_runner, output
-from kiel.clients.record_serialization import loads_utf8
+from kiel.serde.record_serialization import loads_utf8
 
 # Returns None if it cannot decode the record.
 type Filter = Callable[[Record], bool | None]

@@ -9,8 +9,8 @@ from typing import NamedTuple
 from kiel import SingleConsumer, settings
 from kiel.cli.commands import output
 from kiel.clients.client import Client
-from kiel.clients.times import is_epoch_seconds, is_mistaken_for_offset
 from kiel.exc import ConfigurationError, UnknownTopicError, UsageError
+from kiel.runtime.times import is_epoch_seconds, is_mistaken_for_offset
 
 BEGINNING = SingleConsumer.BEGINNING
 END = SingleConsumer.END

@@ -10,13 +10,13 @@ from kiel import Record
 from kiel.cli.commands import output
 from kiel.cli.commands.records import offset_bounds
 from kiel.cli.commands.records.offset_bounds import BEGINNING, END, OffsetBound
-from kiel.clients import internal_api
 from kiel.clients.consumer import BaseConsumer
-from kiel.clients.lookup import OffsetLookup
+from kiel.clients.internal import internal_api
+from kiel.clients.internal.lookup import OffsetLookup
 from kiel.clients.single import SingleConsumer
-from kiel.clients.times import milliseconds
 from kiel.coordination.group_stop_at import GroupStopAt
 from kiel.exc import UsageError
+from kiel.runtime.times import milliseconds
 
 # The max_wait_time of a bounded read, which keeps its last fetch and its shutdown short.
 BOUNDED_WAIT_MS = 100

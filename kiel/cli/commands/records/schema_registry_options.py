@@ -6,10 +6,11 @@ import functools
 import os
 from collections.abc import Callable, Mapping, Sequence
 
-from kiel import Record, serde_interface, settings
+from kiel import Record, settings
 from kiel.cli import error_rewriting
 from kiel.cli.commands.files.line_formats import Attributes, Records
 from kiel.exc import ConfigurationError, SchemaMismatchError
+from kiel.serde import interface as serde_interface
 
 AUTH = "KIEL_REGISTRY_AUTH"
 TOKEN = "KIEL_REGISTRY_TOKEN"

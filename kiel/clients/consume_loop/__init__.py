@@ -1,5 +1,0 @@
-"""``consume_until_closed``: one topic's consume loop."""
-
-from kiel.clients.consume_loop.consume_loop import consume_until_closed
-
-__all__ = ["consume_until_closed"]

@@ -1,0 +1,1 @@
+"""Fetches records from each leader, and deserializes them for a call."""

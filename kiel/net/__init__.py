@@ -1,0 +1,1 @@
+"""Network code that knows nothing of Kafka: HTTP requests, proxies and certificates."""

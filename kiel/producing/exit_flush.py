@@ -1,0 +1,136 @@
+"""Sends the records of an unclosed Producer whose event loop has stopped, or no longer polls sockets.
+
+Running that loop again would also run the application's handlers and consumers. The records therefore move to a
+successor on a private loop. Batches keep their sequence numbers, so the broker recognizes those that it has written.
+The records' Futures belong to the old loop, and never end.
+
+At exit and on Windows, the flush uses a private event loop. Your stopped loop does not run again, so no handler,
+consumer or done-callback runs, and the producer is closed afterwards. Serializers, partitioners and token providers
+still run. The flush at exit replaces a configured ``ThreadedResolver`` with Tornado's default resolver. Without
+idempotence, a batch whose response takes over 1 s is stored twice.
+"""
+
+# This module is a part of Producer, and moves the components' state from one instance to another.
+# ruff: noqa: SLF001
+
+from collections.abc import Callable
+from typing import Any
+
+from tornado import gen
+lazy from tornado.concurrent import Future
+
+from kiel.exc import DeadlineError, KielError
+from kiel.producing.batch import has_only_trace_headers
+from kiel.runtime import clock, escaping, futures
+
+log = escaping.logger(__name__)
+
+# How long to wait for the responses to requests in flight. Without idempotence, resending those duplicates records.
+RESPONSE_SECONDS = 1.0
+
+POLL_SECONDS = 0.01
+
+
+class _Receipt:
+    """Stands in for the Futures of many records, and counts those that are acknowledged."""
+
+    origin = None
+
+    def __init__(self, are_headers_optional: bool) -> None:
+        self.are_headers_optional = are_headers_optional
+        self.acknowledged = 0
+
+    def set_result(self, _: object) -> None:
+        self.acknowledged += 1
+
+    def cancelled(self) -> bool:
+        """Nobody reads a failure, which the successor logs."""
+        return True
+
+
+class ExitFlush:
+    """The last flush of `producer`, which is closed afterwards. Its ``unsent_count`` then counts the lost records.
+
+    :param new_successor: returns an unconnected Producer with the same settings, which connects in the background
+    :param seconds: the longest that it may take
+    """
+
+    def __init__(self, producer: Any, new_successor: Callable[[], Any], seconds: float) -> None:
+        self._producer = producer
+        self._new_successor = new_successor
+        self._seconds = seconds
+        self._receipts = {False: _Receipt(False), True: _Receipt(True)}
+        self._moved = 0
+
+    @property
+    def is_needed(self) -> bool:
+        return bool(self._producer._outcomes.unsent.total or self._producer._has_pending_collections())
+
+    def run(self) -> Future[None]:
+        """Call this on a private event loop, when the process exits."""
+        if self._producer._home.is_running_in_another_thread():
+            return self._wait_for_own_loop(clock.now() + self._seconds)
+        return self.send()
+
+    @gen.coroutine
+    def _wait_for_own_loop(self, deadline: float) -> Any:
+        """A daemon thread's event loop keeps running at exit, and only needs time."""
+        producer = self._producer
+        flushes: list[Future[None]] = []
+        producer.loop.add_callback(lambda: flushes.append(futures.keep_quiet(producer._flush(None))))
+        while clock.now() < deadline and not (flushes and flushes[0].done()):
+            yield gen.sleep(POLL_SECONDS)
+
+    @gen.coroutine
+    def send(self) -> Any:
+        """Send the records from this event loop. The producer's own must be stopped or blocked."""
+        began = clock.now()
+        deadline = began + self._seconds
+        # The other producers' time starts too, before this one blocks for its responses.
+        yield gen.moment
+        producer = self._producer
+        successor = self._new_successor()
+        responses = producer._sender.stop_and_receive(min(deadline, began + RESPONSE_SECONDS))
+        yield successor.connect()
+        # This lets it notice a replaced cluster, where the batches' producer id may be another's.
+        successor.cluster.cluster_id = producer.cluster.cluster_id
+        self._move_records(successor, responses, deadline)
+        calls = self._move_collections(successor)
+        try:
+            yield futures.within(deadline - clock.now(), futures.ended(list(calls.values())))
+        except gen.TimeoutError:
+            log.debug("produce_many() did not finish during the last flush")
+        try:
+            yield successor.close(max(0, deadline - clock.now()) * 1000)
+        except KielError as error:
+            log.debug("the last flush failed: %s", error)
+        for tally, call in calls.items():
+            tally.is_over = call.done() and call.exception() is None
+        producer._outcomes.unsent.reset(self._moved - sum(each.acknowledged for each in self._receipts.values()))
+        producer._abandon()
+
+    def _move_records(self, successor: Any, responses: dict[Any, Any], deadline: float) -> None:
+        """`responses` is {Batch: (its PartitionProduceResponse, the version of Produce)}."""
+        accumulator = successor._accumulator
+        batches = accumulator.take_over(self._producer._accumulator, deadline)
+        for batch in batches:
+            batch.waiters = [self._receipt_for(waiter) for waiter in batch.waiters]
+            successor.cluster.track(batch.topic)
+        successor._outcomes.unsent.unflushed += self._moved
+        stopped = DeadlineError("the event loop stopped before the response arrived")
+        successor._outcomes.settle(accumulator.end_requests(responses, stopped, clock.now()))
+        for record in self._producer._intake.take_waiting():
+            content = record.timestamp, record.key, record.value, record.headers, record.size, record.cost
+            waiter = self._receipt_for(record.waiter)
+            fields = (waiter, record.topic, record.partition) + content + (record.partitioner_key, record.is_deferred)
+            successor._intake.add(*fields)
+        successor._sender.schedule()
+
+    def _receipt_for(self, waiter: Any) -> _Receipt:
+        self._moved += 1
+        return self._receipts[has_only_trace_headers(waiter)]
+
+    def _move_collections(self, successor: Any) -> dict[Any, Future[int]]:
+        """Return {Tally of a pending produce_many(): the Future of the successor's call for its unread messages}."""
+        pending = [(tally, many) for tally, many in self._producer._collections.items() if not tally.is_over]
+        return {tally: futures.keep_quiet(successor.produce_many(*many.unread)) for tally, many in pending}

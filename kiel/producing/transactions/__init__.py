@@ -1,0 +1,1 @@
+"""A transactional producer's state machine, and its requests to the transaction coordinator."""

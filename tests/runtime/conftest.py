@@ -1,0 +1,1 @@
+from tests.clients.conftest import cluster  # noqa: F401
