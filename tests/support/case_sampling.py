@@ -1,19 +1,12 @@
-"""Selects the sample of ``make test``."""
+"""Marks the sample of ``make test``, which tests/sample.txt lists."""
 
-import collections
+import pathlib
 
 import pytest
 
-TESTS_PER_FILE = 5
-# These files take seconds, and mainly test log lines or test tools. make test-slow runs them.
-UNSAMPLED_FILES = (
-    "tests/simulation/test_delay_warnings.py",
-    "tests/simulation/test_runner.py",
-    "tests/simulation/test_traces.py",
-    "tests/testing/test_remote.py",
-)
-# A simulated crash abandons a process's coroutines and clients, which Python warns about.
-SIMULATED = ("tests/simulation/", "tests/programs/")
+TESTS = pathlib.Path(__file__).parents[1]
+SAMPLE = [line for line in (TESTS / "sample.txt").read_text().splitlines() if line and not line.startswith("#")]
+
 WARNINGS_AS_ERRORS = pytest.mark.filterwarnings(
     "error",
     # Hypothesis looks for references in objects that conftest.py hides from the garbage collector.
@@ -28,21 +21,10 @@ def is_quick(item: pytest.Function) -> bool:
 
 
 def mark_sample(items: list[pytest.Function]) -> None:
-    """Mark the first case of each file's first quick tests, except property tests, as ``sample``.
-
-    Those that need neither real nor simulated servers run as under ``-W error``.
-    """
-    sampled = collections.defaultdict(set)
+    """Mark the quick tests of the listed files as ``sample``. Those without a real server run as under ``-W error``."""
+    prefixes = tuple("tests/" + path for path in SAMPLE)
     for item in filter(is_quick, items):
-        path, _, test = item.nodeid.split("[")[0].partition("::")
-        if path in UNSAMPLED_FILES:
-            continue
-        is_property_test = getattr(item.obj, "is_hypothesis_test", False)
-        if path.startswith("tests/kafka/"):
-            # These cost less than starting their broker again in make test-slow.
+        if item.nodeid.startswith(prefixes):
             item.add_marker(pytest.mark.sample)
-        elif not is_property_test and test not in sampled[path] and len(sampled[path]) < TESTS_PER_FILE:
-            sampled[path].add(test)
-            item.add_marker(pytest.mark.sample)
-            if not path.startswith(SIMULATED) and not item.get_closest_marker("kafka"):
+            if not item.get_closest_marker("kafka"):
                 item.add_marker(WARNINGS_AS_ERRORS, append=False)
