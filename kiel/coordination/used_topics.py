@@ -3,9 +3,9 @@
 A GroupedConsumer without `topics` is assigned partitions of every topic in the cluster, but reads only a few. kiel
 finds a position for the others, so that a later first call misses nothing. It does not fetch, commit or monitor them.
 
-A call without a topic uses all topics. Those that are not in use are not fetched, and cause no commit, lag metric or
-failing probe. kiel still recommits their existing offsets, and includes their partitions in ``allocation`` and the
-rebalance callbacks. After a first ``lag(topic)``, kiel looks up that topic's end offsets about every 5 s.
+A call without a topic uses all topics. kiel still recommits the existing offsets of unused topics, and includes their
+partitions in ``allocation`` and the rebalance callbacks. After a first ``lag(topic)``, kiel looks up that topic's end
+offsets about every 5 s.
 """
 
 from collections.abc import Callable, Iterable

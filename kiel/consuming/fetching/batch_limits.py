@@ -1,7 +1,7 @@
 """Limits the batch size of a consume loop that was too slow for a batch, and would otherwise repeat it forever.
 
 - The limit also applies to a larger ``max_records`` or ``max_poll_records``, but not to ``process()``.
-- It doubles after each full batch that takes less than a quarter of the timeout.
+- It doubles after each full batch that takes less than a quarter of the timeout that the slow batch exceeded.
 - Each consumer learns its own limit, and a restart forgets it.
 """
 

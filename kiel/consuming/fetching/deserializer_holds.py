@@ -4,11 +4,14 @@ A hold keeps a partition before a record whose deserializer is still running, or
 A hold is independent of ``pause()`` and of the partitions that a consumer group withholds.
 Seeking, revocation and ``close()`` end it.
 
-kiel awaits one record at a time per partition, without a timeout. If a record takes more than 50 ms, kiel delivers the
-other partitions meanwhile; after 10 s, it logs a warning. Awaiting is slower, so return a plain value on a cache hit.
+kiel awaits an asynchronous deserializer one record at a time per partition, without a timeout. If a record takes more
+than 50 ms, kiel delivers the other partitions meanwhile; after 10 s, it logs a warning. Awaiting is slower, so return a
+plain value on a cache hit.
 
 ``on_error="hold"`` fetches the record again for each retry, with backoff of up to 30 s, so retention and compaction end
-it too. The default deserializer and the formats of ``kiel.schemas`` raise it for a ``MemoryError``. From any other
+the hold too.
+
+The default deserializer and the formats of ``kiel.schemas`` raise ``kiel.Retry`` for a ``MemoryError``. From any other
 function, that error means an invalid record, because ``pickle.loads`` and others raise it for damaged data.
 """
 

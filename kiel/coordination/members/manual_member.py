@@ -6,8 +6,8 @@ with your own metadata, has no tag. From Kafka 0.10.2, a reset or deletion witho
 - fails if the group has kiel's commit metadata, tagged or not;
 - proceeds instead if a member ever joined, or with ``--zookeeper`` (``zk_hosts``). It then warns if it finds a tag.
 
-A partition keeps its tag until a member commits a new offset. ``kiel consume --group`` only warns that it makes their
-commits fail (before Kafka 0.10.2, only for its own topic).
+A partition keeps its tag until a member commits a new offset. ``kiel consume --group`` only warns that it makes the
+workers' commits fail (before Kafka 0.10.2, only for its own topic).
 
 A worker detects a missing offset within ``offset_refresh_ms``, even one that you deleted. It then commits its last
 offset and metadata again, and logs a warning. A worker that stops before that check restarts according to

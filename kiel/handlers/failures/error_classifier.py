@@ -1,15 +1,6 @@
 """Decides what a handler's exception means for its record, given `dont_retry` and `outage_errors`.
 
-kiel looks for ``kiel.Retry``, ``kiel.Reject``, ``dont_retry`` and ``outage_errors`` in an exception's causes, its
-arguments and the members of an exception group:
-
-- An outer ``kiel.Reject`` or ``dont_retry`` error wins. An outer ``kiel.Retry`` or outage error is retried, whatever it
-  wraps.
-- If one error matches both ``outage_errors`` and ``dont_retry``, the more specific class applies. In an exception
-  group, an outage wins, and then a permanent failure.
-- Only explicit wrapping, such as ``raise ... from error``, passes on a permanent failure. An error that was merely
-  being handled in ``except`` or ``finally`` can still make the new one an outage; ``raise ... from None`` prevents
-  that.
+The docstring of ``kiel.Reject`` has the rules for wrapped errors.
 """
 
 from typing import Any

@@ -133,9 +133,9 @@ def consume_until_closed(
     Without ``batch``, the loop takes about 0.5 s of work at a time, and acknowledges the finished records when the
     batch ends. It ends a batch early after a second. A crash repeats the current batch, and any that are not committed
     yet. A failed record or batch is retried after the consumer's ``retry_backoff_ms``, which doubles up to
-    ``retry_backoff_max_ms``. A record that keeps failing, in the handler or in ``on_error``, holds only its partition,
-    which ``paused()`` does not list. ``Retry(after_ms=)`` postpones the call's partitions, unless they are revoked, and
-    the others continue.
+    ``retry_backoff_max_ms``. While every call fails, the whole loop backs off. A record that keeps failing, in the
+    handler or in ``on_error``, holds only its partition, which ``paused()`` does not list. ``Retry(after_ms=)``
+    postpones the call's partitions, unless they are revoked, and the others continue.
 
     A call that blocks the event loop beyond `handler_timeout_ms` and then returns has succeeded, and kiel logs a
     warning. An `on_failure` callback delays the whole loop, and counts toward that limit. The handler's task is named
@@ -162,8 +162,8 @@ def consume_until_closed(
         ``pre_rebalance_callback``.
 
     ``stop_at()``
-        A record that ``on_error="hold"`` would hold fails the Future too. Otherwise the loop handles the range, and
-        then waits. To exit at the end, pass both Futures to ``run_until_stopped``.
+        A record that ``on_error="hold"`` would hold fails the Future with DeserializationError. Otherwise the loop
+        handles the range, and then waits. To exit at the end, pass both Futures to ``run_until_stopped``.
 
     ``transaction(consumer)``
         Within one call of the handler, it :ref:`commits that call's record or batch <loop-transactions>`.
@@ -210,8 +210,8 @@ def consume_until_closed(
         records when it stops.
 
     Make the handler idempotent if the subclass computes its own ``allocation``.
-        The loop makes that call after each batch. But only the ``allocation`` of a PartitionAllocator waits for the
-        loop, so another rebalance can repeat the current batch.
+        The loop then makes that empty call after each batch. But only the ``allocation`` of a PartitionAllocator waits
+        for the loop, so another rebalance can repeat the current batch.
     """
     futures.require_event_loop()
     done = Handover()

@@ -1,7 +1,7 @@
 """Keeps a second seek from skipping the records whose transactional output a rewind has aborted.
 
-If the application seeks forward before the replay has finished, those records get no output. That takes a seek beyond
-the old position, or one after ``process()`` has ended. kiel does not always warn.
+Two forward seeks before the end of the replay still leave those records without output: one beyond the old position,
+and one after ``process()`` has ended. kiel does not always warn.
 """
 
 from typing import NamedTuple

@@ -1,4 +1,4 @@
-"""A member keeps its session, ends it, and stalls if it may have expired: docs/groups.rst, zookeeper_reference.rst."""
+"""A member keeps its session, ends it, and stalls if it may have expired: docs/groups.rst, zookeeper.rst."""
 
 from tests.simulation import consumer_events as events
 from tests.simulation.checks.commits import is_undisturbed

@@ -1,4 +1,4 @@
-"""A member deletes only its own znodes, and its group recovers from a restored ZooKeeper: zookeeper_reference.rst."""
+"""A member deletes only its own znodes, and its group recovers from a restored ZooKeeper: docs/zookeeper.rst."""
 
 import collections
 
