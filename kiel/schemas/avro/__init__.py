@@ -58,7 +58,7 @@ class Avro[T](RegistryFormat[T]):
     - The reader schema decides whether a value is converted. If both schemas have a logical type, the writer's applies,
       so a change of unit or scale does not change old values. Java would reinterpret the number.
     - A model field of the underlying type, such as ``at: int``, receives the underlying value. Declare
-      ``Union[datetime, int]`` to receive both ordinary and extreme values; with ``datetime`` alone, an extreme value is
+      ``datetime | int`` to receive both ordinary and extreme values; with ``datetime`` alone, an extreme value is
       a bad record. A plain ``long`` has no unit, so pass a reader schema with the logical type to read it as a
       datetime. Otherwise pydantic guesses the unit from the magnitude.
     - A strict pydantic model follows pydantic's strict rules for JSON. If it has binary fields, it accepts no Enum,
