@@ -53,6 +53,8 @@ class RangeGrant:
         is_addressed = message.grant == self._report.grant
         if is_addressed and message.number == self._report.number:
             del self._unacknowledged[: sum(map(len, self._report.skipped))]
+            # A member without the partition does not reply, so it reads this acknowledgement again.
+            self._report = self._report._replace(skipped=())
             if message.step == CONTINUE:
                 self._expires = self._reported_at + LEASE_SECONDS
         if message.step == STOP:
