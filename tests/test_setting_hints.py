@@ -81,6 +81,12 @@ def test_pykafka_setting_without_an_equivalent_gets_advice(client_class):
     assert "prefetch_bytes" in hint(client_class, "queued_max_messages")
 
 
+def test_failure_setting_errors_name_the_remedy():
+    assert hint(ManagedConsumer, "on_failure") == "pass it to consume_until_closed() or process()"
+    with pytest.raises(kiel.ConfigurationError, match="on_error must be one of 'hold', .*'raise' or a callback"):
+        SingleConsumer("localhost", on_error="dlq")
+
+
 def test_setting_of_one_client_is_not_mistaken_for_a_setting_of_another():
     classes = [Producer, SingleConsumer, ManagedConsumer, kiel.GroupedConsumer]
     every_name = set().union(*map(settings.names, classes))

@@ -15,7 +15,9 @@ type FailureAction = str | Callable[..., Any]
 
 def check(name: str, value: Any) -> FailureAction:
     """Return the value of the setting `name`, or raise ConfigurationError."""
-    action: FailureAction = value if callable(value) else settings.one_of(name, value, (HOLD, DEAD_LETTER, SKIP, RAISE))
+    if not callable(value):
+        settings.one_of(name, value, (HOLD, DEAD_LETTER, SKIP, RAISE), alternative="a callback")
+    action: FailureAction = value
     return action
 
 
