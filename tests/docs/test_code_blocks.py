@@ -564,3 +564,22 @@ def test_admin_examples_create_topics_and_reset_offsets(kafka, capsys, monkeypat
     asyncio.run(scenario())
     lines = capsys.readouterr().out.splitlines()
     assert lines[0] == "1" and "visits visits: TOPIC_ALREADY_EXISTS" in lines[1] and lines[2] == "orders created"
+
+
+@with_blocks("docs/admin.rst", "pause_group")
+def test_pause_example_resumes_the_group_after_a_failure(application, kiel_cluster, kiel_zookeeper, logbook, code):
+    servers = {"brokers": kiel_cluster.brokers, "zk_hosts": kiel_zookeeper.hosts}
+
+    async def scenario():
+        async with kiel.GroupedConsumer(group="billing", topics=["orders"], **servers) as consumer:
+
+            async def migrate_database():
+                raise OSError(consumer.health()["state"])
+
+            async with kiel.Admin(**servers) as admin:
+                with pytest.raises(OSError, match="paused"):
+                    await application.run_block(code[0], admin=admin, migrate_database=migrate_database)
+                assert not await admin.resume_group("billing")
+
+    asyncio.run(scenario())
+    logbook.expect("group billing is paused")

@@ -50,11 +50,13 @@ class GroupPauseAdmin(GroupAdmin):
         The members keep running, and so do members that start later, but they get no partitions until
         ``resume_group()``. You can reset the group's offsets meanwhile. Requires `zk_hosts`.
 
-        The group stays paused if the call times out or is cancelled. A repeated call waits again.
+        A pause that has begun stays if the call times out or is cancelled, or the Admin closes. A repeated call waits
+        again. A member whose last commit fails still releases its partitions, and those records are redelivered.
 
         :raises DeadlineError: after `api_timeout_ms`, a member still has partitions or has not confirmed the pause, as
             with kiel 0.20. The message names it
         :raises UsageError: ZooKeeper has no such group, or the group has members that Kafka coordinates
+        :raises ZooKeeperError: ZooKeeper is unreachable or denies the request
         """
         deadline = self._deadline()
         control = await self._pause_control("pause", group, deadline)
