@@ -18,7 +18,7 @@ from kiel.testing import EmbeddedCluster, EmbeddedZooKeeper
 from shop import Shop
 
 
-def serve(shop, sockets, processes):
+def serve(shop, sockets, processes, delay_ms=0):
     if processes != 1:
         process.fork_processes(processes)
     server = httpserver.HTTPServer(shop.application)
@@ -27,7 +27,7 @@ def serve(shop, sockets, processes):
     def main():
         loops = yield shop.start()
         server.add_sockets(sockets)
-        yield kiel.run_until_stopped(server, *shop.clients, *loops)
+        yield kiel.run_until_stopped(server, *shop.clients, *loops, delay_ms=delay_ms)
 
     try:
         ioloop.IOLoop.current().run_sync(main)
@@ -50,6 +50,12 @@ def parse_options():
     parser.add_argument("--host", default="127.0.0.1", help="default: 127.0.0.1")
     parser.add_argument("--port", type=int, default=8888, help="default: 8888")
     parser.add_argument("--processes", type=int, default=1, help="default: 1")
+    parser.add_argument(
+        "--delay-ms",
+        type=int,
+        default=0,
+        help="after SIGTERM, fail readiness but keep serving for this long; default: 0",
+    )
     options = parser.parse_args()
     if bool(options.brokers) != bool(options.zookeeper):
         parser.error("pass both --brokers and --zookeeper, or neither")
@@ -80,12 +86,13 @@ def run_shop(options):
     sockets = listen(options.host, options.port)
     if options.brokers:
         shop = Shop(options.brokers, options.zookeeper, options.database)
-        serve(shop, sockets, options.processes)
+        serve(shop, sockets, options.processes, options.delay_ms)
         return
     with EmbeddedCluster() as cluster, EmbeddedZooKeeper() as zookeeper:
         for topic in "orders", "invoices":
             cluster.create_topic(topic, partitions=4)
-        serve(Shop(cluster.brokers, zookeeper.hosts, options.database), sockets, 1)
+        shop = Shop(cluster.brokers, zookeeper.hosts, options.database)
+        serve(shop, sockets, 1, options.delay_ms)
 
 
 if __name__ == "__main__":

@@ -81,5 +81,6 @@ def test_supervisor_waits_for_the_whole_shutdown(parse):
     config = configparser.ConfigParser()
     config.read_string(CODE["ini"])
     program = config["program:shop"]
-    assert parse(program["command"].split()).brokers
+    options = parse(program["command"].split())
+    assert options.brokers and options.delay_ms > 0
     assert program.getint("stopwaitsecs") > default(kiel.run_until_stopped, "timeout_ms") / 1000 + FORCE_EXIT_SECONDS

@@ -96,6 +96,17 @@ def test_shop_answers_its_printed_command_and_exits_on_ctrl_c(program):
 
 
 @on_loop(90)
+def test_shop_accepts_orders_while_its_readiness_probe_announces_the_shutdown(program):
+    port = yield shop_example.start(program, "serve.py", "--delay-ms", "20000")
+    yield fetch(port, "/orders", "item=book")
+    os.kill(program.pid, signal.SIGTERM)
+    yield until(lambda: "SIGTERM" in program.log(), describe=program.log)
+    with pytest.raises(httpclient.HTTPClientError, match="503"):
+        yield fetch(port, "/health/ready")
+    assert json.loads((yield fetch(port, "/orders", "item=tea")).body)["item"] == "tea"
+
+
+@on_loop(90)
 def test_shop_exits_after_a_hung_insert(program):
     edit(program, "archive.py", "handler_timeout_ms=60000", "handler_timeout_ms=500")
     edit(program, "archive.py", "yield self.consumer.commit_offsets()", "import threading")
