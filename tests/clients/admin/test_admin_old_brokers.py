@@ -1,6 +1,7 @@
 """Admin calls on brokers with old versions of Metadata."""
 
 import asyncio
+import datetime
 
 import pytest
 
@@ -38,3 +39,14 @@ def test_partition_with_an_omitted_replica_is_under_replicated(cluster):
 
     (partition,) = asyncio.run(main())["parts"].partitions.values()
     assert (partition.isr, partition.offline) == (partition.replicas, [-1])
+
+
+def test_reset_to_a_time_names_the_alternatives(cluster):
+    cluster.set_api_versions("offset", 0, 0)
+
+    async def main():
+        async with kiel.Admin(cluster.brokers) as admin:
+            await admin.reset_offsets("g", "parts", to=datetime.timedelta(hours=1))
+
+    with pytest.raises(kiel.UnsupportedVersionError, match=r"^resetting offsets to a time requires Kafka 0.10.1.*--by"):
+        asyncio.run(main())
