@@ -54,7 +54,7 @@ def add_to(commands: command_runner.Subparsers) -> None:
     action("resume", group_pause.resume, "resume a paused group at its committed offsets", ("group", ""))
     reset = action("reset", offset_reset.reset, "reset the offsets of an inactive or paused group", ("group", ""))
     offset_reset.add_to(reset)
-    skip = add("skip", None, "skip one record that a consumer group keeps retrying")
+    skip = add("skip", None, "skip a record that a consumer group keeps retrying, or a range of them")
     group_skip.add_to(skip)
     for each in lag, reset, skip:
         each.add_argument(
