@@ -374,12 +374,13 @@ class RangeSkipCommand(SkipCommand):
         if not exchange.has_response:
             text = "no member of group %s reports a failure for %s, so nothing was skipped. %s. A range needs a "
             text += "running member of kiel 0.21 or later; otherwise skip one offset at a time"
-            reason = await self._why_not_stopped_at_record() or "The group seems to be stopped"
+            reason = await self._why_not_stopped_at_record() or "The group seems to be stopped or paused"
             raise UsageError(text % (self._group, self._name, reason))
         result = "group %s has skipped %d of the %d records of %s" % (self._group, exchange.skipped, total, self._name)
         if not has_passed:
-            text = "%s, and then made no progress in time (api_timeout_ms). Check the member's log: its handler may "
-            text += "still be running, or may raise an outage error, for which a range skips no record"
+            text = "%s, and then made no progress in time (api_timeout_ms). Check the member's log: it may have "
+            text += "stopped or been paused, or its handler may still be running or raise an outage error, for which "
+            text += "a range skips no record"
             raise DeadlineError(text % result)
         if exchange.in_doubt:
             raise KielError("%s, and may have skipped %d more" % (result, exchange.in_doubt))
