@@ -124,3 +124,26 @@ async def test_pattern_ignores_the_dead_letter_topic(cluster):
 def test_only_an_explicitly_wrapped_outage_holds_the_record(error, link, kind):
     setattr(error, link, ConnectionError())
     assert classify(error) == kind
+
+
+@pytest.mark.parametrize("batch", [False, True])
+@pytest.mark.parametrize("write_errors", [0, 3], ids=["prompt", "slow"])
+@async_test
+async def test_failed_handler_repeats_no_dead_letter(kiel_cluster, logbook, batch, write_errors):
+    kiel_cluster.create_topic("t", 1)
+    kiel_cluster.create_topic(DLQ, 1)
+    kiel_cluster.produce_many("t", [b"0", b"1", b"{", b"3", b"[", b"5"], serializer=bytes)
+    kiel_cluster.push_errors("produce", ["NOT_ENOUGH_REPLICAS"] * write_errors)
+    failures = [RuntimeError("down")] * 2
+
+    def handle(argument):
+        if failures and argument != 0:
+            raise failures.pop()
+
+    async with await member_of(kiel_cluster, on_error="dead-letter") as consumer:
+        loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch)
+        await kiel_cluster.caught_up(GROUP, "t")
+    await loop
+    assert (kiel_cluster.values(DLQ, bytes), consumer.skipped) == ([b"{", b"["], {"t": 2})
+    logbook.expect("sent to the dead-letter topic")
+    logbook.expect("RuntimeError: down")

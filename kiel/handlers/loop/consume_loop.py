@@ -141,8 +141,8 @@ def consume_until_closed(
     warning. An `on_failure` callback delays the whole loop, and counts toward that limit. The handler's task is named
     like ``billing orders[2]@304``.
 
-    A retry deserializes its records again, so the handler may change its argument. ``on_error`` is called again for a
-    failed ``batch=True`` call, after an aborted transaction, and for records that kiel must fetch again.
+    A retry deserializes its records again, so the handler may change its argument. ``on_error`` applies again after an
+    aborted transaction and to records that kiel must fetch again; a callback also after a failed ``batch=True`` call.
 
     kiel logs each kind of failure at most every 10 s per loop. ``health()["retrying"]`` shows the oldest, and the
     :ref:`metrics <loop-alerts>` show every waiting partition.

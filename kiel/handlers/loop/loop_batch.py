@@ -127,7 +127,7 @@ class LoopBatch:
         while self._readers:
             reader = self._readers.pop()
             self.assignment.fetcher.release(reader)
-            if self.is_one_call:
+            if self.is_one_call and callable(self.consumer.on_error):
                 reader.progress.forget_skips()
 
     def note_delivery(self, batch: DeliveredBatch) -> None:
