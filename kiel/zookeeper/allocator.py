@@ -511,7 +511,8 @@ class PartitionAllocator(object):
         for _ in range(BEATS):
             # Nothing reports that the application has extended the argument of start().
             has_new_seeds = _counts(self._seed_source) != self._seed_counts
-            if self._is_stopped or self._state in READ_DUE or self._assignment.is_stale or has_new_seeds:
+            is_due = self._state in READ_DUE or self._assignment.is_stale or self._failure is not None
+            if self._is_stopped or is_due or has_new_seeds:
                 return
             if (yield self._bell.wait(self.link.session.timeout / BEATS)):
                 return
