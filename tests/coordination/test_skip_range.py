@@ -92,17 +92,26 @@ def test_only_the_failing_records_of_the_range_are_skipped_and_printed(cluster, 
     assert printed(capsys) == bad
 
 
-@pytest.mark.parametrize("style", ["hold", "loop", "process"])
-def test_outage_is_neither_skipped_nor_advised(cluster, capsys, caplog, style):
+@pytest.mark.parametrize(
+    "style, outage",
+    [
+        ("hold", ConnectionError),
+        ("loop", ConnectionError),
+        ("loop", kiel.ClosedError),  # as from a producer that a shutdown has closed
+        ("process", ConnectionError),
+        ("process", TimeoutError),  # not among its outage_errors
+    ],
+)
+def test_outage_is_neither_skipped_nor_advised(cluster, capsys, caplog, style, outage):
     async def main():
-        async with member(cluster, style, {2: ValueError, 4: ConnectionError}) as (_, values):
+        async with member(cluster, style, {2: ValueError, 4: outage}) as (_, values):
             with pytest.raises(kiel.DeadlineError, match="has skipped 1 of the 8 records.*outage error"):
                 await skip(cluster, 2, 9)
             await asyncio.sleep(4)
             assert values == [0, 1, 3]
 
     asyncio.run(main())
-    assert printed(capsys) == [2] and "ConnectionError" in caplog.text and "t:0=4" not in caplog.text
+    assert printed(capsys) == [2] and outage.__name__ in caplog.text and "t:0=4" not in caplog.text
 
 
 @pytest.mark.parametrize("style", ["hold", "loop"])

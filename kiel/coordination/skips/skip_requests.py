@@ -19,7 +19,18 @@ from tornado import gen
 from kiel.coordination.skips import range_messages
 from kiel.coordination.skips.range_grant import LEASE_SECONDS, RangeGrant
 from kiel.coordination.skips.skip_channel import CONFIRMED, GROUP_SUFFIX, READY, REQUESTED, SKIPPED, SkipChannel
-from kiel.exc import AuthorizationError, BrokerConnectionError, DeadlineError, KielError, NoBrokersError, Reject
+from kiel.exc import (
+    AuthorizationError,
+    BrokerConnectionError,
+    BufferFullError,
+    ClosedError,
+    CommitFailedError,
+    DeadlineError,
+    FencedError,
+    KielError,
+    NoBrokersError,
+    Reject,
+)
 from kiel.runtime import clock, error_verdicts, escaping
 from kiel.serde.record_deserializer import is_transient
 lazy from kiel.consuming.assignment import Assignment
@@ -48,16 +59,27 @@ ADVICE_FAILURES = 3
 # `attempts` counts the failed ones since the latest outage error, so it is 0 during an outage.
 _Failure = collections.namedtuple("_Failure", "since token source is_failing skip attempts")
 
+# A kiel client that a handler uses raises these for every record, as during a shutdown or a rebalance.
+_CLIENT_OUTAGES = (
+    BrokerConnectionError,
+    BufferFullError,
+    ClosedError,
+    CommitFailedError,
+    DeadlineError,
+    FencedError,
+    NoBrokersError,
+)
+
 
 def is_outage(error: BaseException) -> bool:
-    """Whether the error of a handler without `outage_errors` says that a dependency is unavailable."""
+    """Whether a handler's error says that a dependency is unavailable, even if `outage_errors` does not list it."""
     return error_verdicts.judge(error, _own_kind).kind == error_verdicts.OUTAGE
 
 
 def _own_kind(error: BaseException) -> int:
     if isinstance(error, Reject):
         return error_verdicts.PERMANENT
-    if is_transient(error) or isinstance(error, (BrokerConnectionError, DeadlineError, NoBrokersError)):
+    if is_transient(error) or isinstance(error, _CLIENT_OUTAGES):
         return error_verdicts.OUTAGE
     return error_verdicts.ORDINARY
 

@@ -10,6 +10,7 @@ from typing import Any
 from tornado.ioloop import IOLoop
 
 from kiel.consuming.fetching.deserializer_holds import report
+from kiel.coordination.skips.skip_requests import is_outage
 from kiel.exc import DeserializationError, HandlerTimeoutError, KielError, SchemaError
 from kiel.handlers.failures import events
 from kiel.handlers.failures.callback_results import RefusedResultError, StopRequestError
@@ -197,9 +198,10 @@ class BaseRunner:
         elif task.state != UNDECIDED and not self._tracker.breaker.is_open:
             text = "group %s: the handler failed for %s; retrying: %s"
             log.warning(text, self._context.group_name, events.origin(task), describe(error))
-        self._breaker_log.failed(error, is_outage=False, skip_advice=operator_skips.advice(self._context, task))
+        advice = operator_skips.advice(self._context, task, error)
+        self._breaker_log.failed(error, is_outage=False, skip_advice=advice)
         if not is_exhausted:
-            operator_skips.offer(self._context, task)
+            operator_skips.offer(self._context, task, is_outage=is_outage(error))
 
     def _outage(self, job: Job, tasks: list[Task], error: BaseException, after: float, now: float) -> None:
         first = tasks[0]

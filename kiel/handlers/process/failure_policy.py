@@ -118,10 +118,10 @@ class FailurePolicy:
             remedy = _HOLD_REMEDY if obstacle is None else without_dead_letters(setting, obstacle)
         status = self._held.setdefault(task, HoldStatus(context.holds, task.tp, task.offset))
         advice = "The record is held and retried, and the records that are ordered after it wait. " + remedy
-        status.found_bad_record(problem, advice + operator_skips.advice(context, task))
+        status.found_bad_record(problem, advice + operator_skips.advice(context, task, error))
         backoff = max(context.options.backoff(status.attempts), context.options.classify(error).after)
         self._tracker.hold_record(task, clock.now(), backoff)
-        operator_skips.offer(context, task)
+        operator_skips.offer(context, task, is_outage=is_outage(error))
         context.start_soon()
 
     def holds(self) -> list[HoldStatus]:
@@ -195,7 +195,7 @@ class FailurePolicy:
                 if refused is not None:
                     self._refused(task, refused, pause, what)
                 else:
-                    advice = "" if is_outage(failure) else operator_skips.advice(self._context, task)
+                    advice = operator_skips.advice(self._context, task, failure)
                     detail = "%s, for %s%s" % (describe(failure), events.origin(task), advice)
                     self._context.errors.retrying(_STEP, failure, topic, pause, detail, caller=what)
                 await self._back_off(task, pause, failure)
@@ -219,7 +219,7 @@ class FailurePolicy:
         """Only this record's key waits for the operator."""
         topic = task.record.topic
         self._context.errors.succeeded(_STEP, topic, caller=what)
-        advice = operator_skips.advice(self._context, task)
+        advice = operator_skips.advice(self._context, task, failure)
         self._context.errors.record_refused(failure, topic, pause, events.origin(task), what, advice)
         self._tracker.refused(task)
         self._context.start_soon()

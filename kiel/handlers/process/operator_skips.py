@@ -2,14 +2,15 @@
 
 from collections.abc import Callable
 
+from kiel.coordination.skips import skip_requests
 from kiel.handlers.failures import events
 from kiel.handlers.process.context import ProcessingContext
 from kiel.handlers.tracker.partition_state import Task
 
 
-def advice(context: ProcessingContext, task: Task) -> str:
+def advice(context: ProcessingContext, task: Task, error: BaseException) -> str:
     """Return what to append to the log line of a failing record."""
-    return context.holds.skip_advice(task.tp, task.offset)
+    return "" if skip_requests.is_outage(error) else context.holds.skip_advice(task.tp, task.offset)
 
 
 def offer(
