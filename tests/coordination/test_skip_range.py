@@ -114,6 +114,31 @@ def test_outage_is_neither_skipped_nor_advised(cluster, capsys, caplog, style, o
     assert printed(capsys) == [2] and outage.__name__ in caplog.text and "t:0=4" not in caplog.text
 
 
+def test_record_whose_transaction_the_broker_has_aborted_is_retried(cluster, capsys):
+    cluster.create_topic("out")
+    values = []
+
+    async def main():
+        consumer = await member_of(cluster, deserializer=int, autocommit=False)
+
+        async def handle(value):
+            if value == 0:
+                raise ValueError(value)
+            async with producer.transaction(consumer):
+                await producer.produce("out", value)
+            values.append(value)
+
+        async with kiel.Producer(cluster.brokers, transactional_id="x") as producer:
+            running = kiel.consume_until_closed(consumer, "t", handle)
+            cluster.push_errors("txn_offset_commit", ["TRANSACTION_ABORTABLE"])
+            await skip(cluster, 0, 2)
+            await consumer.close()
+            await running
+
+    asyncio.run(main())
+    assert (values[:2], printed(capsys)) == ([1, 2], [0])
+
+
 @pytest.mark.parametrize("style", ["hold", "loop"])
 def test_skip_is_advised_only_after_repeated_failures(cluster, caplog, style):
     async def main():

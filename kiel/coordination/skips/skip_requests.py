@@ -30,6 +30,7 @@ from kiel.exc import (
     KielError,
     NoBrokersError,
     Reject,
+    TransactionAbortedError,
 )
 from kiel.runtime import clock, error_verdicts, escaping
 from kiel.serde.record_deserializer import is_transient
@@ -59,7 +60,7 @@ ADVICE_FAILURES = 3
 # `attempts` counts the failed ones since the latest outage error, so it is 0 during an outage.
 _Failure = collections.namedtuple("_Failure", "since token source is_failing skip attempts")
 
-# A kiel client that a handler uses raises these for every record, as during a shutdown or a rebalance.
+# A kiel client that a handler uses raises these for valid records too, as during a shutdown or a rebalance.
 _CLIENT_OUTAGES = (
     BrokerConnectionError,
     BufferFullError,
@@ -68,6 +69,7 @@ _CLIENT_OUTAGES = (
     DeadlineError,
     FencedError,
     NoBrokersError,
+    TransactionAbortedError,
 )
 
 
