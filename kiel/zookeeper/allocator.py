@@ -663,7 +663,8 @@ def _znode_name(group):
     """A (str, Enum) member formats as its name. Its value would start a second group beside the running members."""
     if str(group) != group:
         text = "the group id is an Enum member, for which earlier releases used the znode %s. Stop all members of "
-        raise ConfigurationError((text + "the group, then pass %s.value; the offsets stay") % (group, group))
+        text += "the group, then pass %s.value; the offsets stay. UPGRADING.md has the steps for a rolling deploy"
+        raise ConfigurationError(text % (group, group))
     return group
 
 
