@@ -9,7 +9,7 @@ from typing import Any
 import pydantic
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
-from confluent_kafka.serialization import SerializationContext
+from confluent_kafka.serialization import MessageField, SerializationContext
 
 import kiel
 from benchmarks.figures import RUN_SECONDS, RUNS
@@ -102,7 +102,7 @@ async def _measure(brokers: str, url: str, with_models: bool, smoke: bool) -> li
         await admin.create_topics(topic, 1, 1)
 
     avro = Avro(Registry(url), SCHEMA, Order if with_models else None)
-    peer, context = SchemaRegistryClient({"url": url}), SerializationContext(topic, "value")
+    peer, context = SchemaRegistryClient({"url": url}), SerializationContext(topic, MessageField.VALUE)
     encode = AvroSerializer(peer, SCHEMA, (lambda value, _: value.model_dump()) if with_models else None)
     decode = AvroDeserializer(peer, SCHEMA, (lambda value, _: Order.model_validate(value)) if with_models else None)
 

@@ -128,7 +128,7 @@ async def consume(consumer: kiel.SingleConsumer[Any, Any], topic: str, count: in
 
 
 async def compare(brokers: str, name: str, case: FormatCase, rounds: int, count: int) -> list[dict[str, Any]]:
-    from confluent_kafka.serialization import SerializationContext
+    from confluent_kafka.serialization import MessageField, SerializationContext
 
     topics = await create_topics(brokers, 2)
     producers = [kiel.Producer(brokers, each) for each in (case.schema_format, case.write)]
@@ -140,7 +140,7 @@ async def compare(brokers: str, name: str, case: FormatCase, rounds: int, count:
     reading = await best(rounds, count, *[partial(consume, *each) for each in zip(consumers, topics)])
     await asyncio.gather(*[each.close() for each in producers + consumers])
     data = case.schema_format.encode(case.value, topics[0], False)
-    context = SerializationContext(topics[0], "value")
+    context = SerializationContext(topics[0], MessageField.VALUE)
     assert case.schema_format(data) == case.confluent(data, context) == case.value
     decode = case.schema_format.decoder(topics[0], False)
     decoders = partial(call, decode, data, None), partial(call, case.confluent, data, context)
