@@ -149,62 +149,55 @@ class Delivery(object):
         A generator that yields each Future to wait for, or NEXT_ITERATION. While it has no values, it ends after a
         slice if ``is_overdue()``.
         """
-        slices = self._slices(readers, is_overdue)
-        while True:
-            try:
-                wait = next(slices, None)
-            finally:
-                if self._pauses_collector:
-                    self._pauses_collector = False
-                    resume_gc()
-            if wait is None:
-                return
-            yield wait
-
-    def _slices(self, readers, is_overdue):
         self._slice_end = self._clock() + constants.SLICE_SECONDS
-        for reader in readers:
-            # Such a reader is ahead of its turn, so it only finishes its open batch.
-            is_finishing = reader.is_over_limit
-            while self.wants_more and reader.can_deliver and (reader.open_bytes or not is_finishing):
-                if self._has_moved_after_delivery(reader):
-                    # An acknowledgement or give_back() could not tell the records before the seek from those after it.
-                    break
-                if self.quotas is not None and not self.quotas[reader]:
-                    break
-                self._begin(reader)
-                piece = reader.peek()
-                if piece is None:
-                    if reader.hold is not None and reader.hold.status.offset < reader.position:
-                        # Compaction has removed the record, and none follows it.
-                        reader.hold.end()
-                    break
-                for future in () if piece is WORKING else self._step(reader, piece):
-                    yield future
-                if self.wants_more and self._clock() >= self._slice_end:
-                    # Due timers and I/O run after the callbacks of their iteration, so they get one without a slice.
-                    yield NEXT_ITERATION
-                    yield NEXT_ITERATION
-                    if self._clock() >= self._return_by if self.values else is_overdue():
-                        return
-                    self._slice_end = self._clock() + constants.SLICE_SECONDS
-            if not self.wants_more:
-                # (Who is asked for now would have to wait for another turn.)
-                return
+        try:
+            for reader in readers:
+                # Such a reader is ahead of its turn, so it only finishes its open batch.
+                is_finishing = reader.open_bytes and reader.is_over_limit
+                while self.wants_more and reader.can_deliver and (reader.open_bytes or not is_finishing):
+                    begun = self._begun.get(reader)
+                    has_moved = begun is not None and begun.moves != reader.progress.moves
+                    if has_moved and reader.partition in dict(self.runs):
+                        # An acknowledgement or give_back() could not tell the records before the seek from later ones.
+                        break
+                    if self.quotas is not None and not self.quotas[reader]:
+                        break
+                    if begun is None or has_moved:
+                        self._begun[reader] = _Begun(reader)
+                    piece = reader.peek()
+                    if piece is None:
+                        if reader.hold is not None and reader.hold.status.offset < reader.position:
+                            # Compaction has removed the record, and none follows it.
+                            reader.hold.end()
+                        break
+                    for future in () if piece is WORKING else self._step(reader, piece):
+                        self._resume_collector()
+                        yield future
+                    if self.wants_more and self._clock() >= self._slice_end:
+                        self._resume_collector()
+                        # Due timers and I/O run after their iteration's callbacks, so they get one without a slice.
+                        yield NEXT_ITERATION
+                        yield NEXT_ITERATION
+                        if self._clock() >= self._return_by if self.values else is_overdue():
+                            return
+                        self._slice_end = self._clock() + constants.SLICE_SECONDS
+                if not self.wants_more:
+                    # (Who is asked for now would have to wait for another turn.)
+                    return
+        finally:
+            if self._pauses_collector:
+                self._resume_collector()
 
-    def _has_moved_after_delivery(self, reader):
-        begun = self._begun.get(reader)
-        return begun is not None and begun.moves != reader.progress.moves and reader.partition in dict(self.runs)
-
-    def _begin(self, reader):
-        begun = self._begun.get(reader)
-        if begun is None or begun.moves != reader.progress.moves:
-            self._begun[reader] = _Begun(reader)
+    def _resume_collector(self):
+        """The garbage collector must run again before ``gather`` yields or ends."""
+        if self._pauses_collector:
+            self._pauses_collector = False
+            resume_gc()
 
     def _step(self, reader, piece):
         """Take a few records, or the next step for the one in ``reader.hold``. Returns the Futures to wait for."""
         hold, weight = reader.hold, piece.weight
-        most = int(min(len(piece), self._records_left, 1 + self._bytes_left // weight))
+        most = int(min(piece.stop - piece.start, self._records_left, 1 + self._bytes_left // weight))
         if self.quotas is not None:
             most = min(most, self.quotas[reader])
         if piece.deserializer is not self._deserializer:
@@ -255,9 +248,10 @@ class Delivery(object):
 
     def _accept(self, reader, piece, values, most):
         """Deliver up to `most` of the deserializer's results, and leave the others in the piece."""
-        if self._deserializer.key_deserializer is None:
+        has_keys = self._deserializer.key_deserializer is not None
+        if not has_keys and self._form is not as_values:
             values = self._form(reader, piece, values)
-        elif self._form is as_values:
+        elif has_keys and self._form is as_values:
             # These are whole Records.
             values = [each.value for each in values]
         if len(values) > most:
@@ -369,7 +363,9 @@ class Delivery(object):
     def _skip(self, reader, piece):
         if reader.piece is piece:
             # What isn't handed out takes nothing off what this call may hand out. (All may have been taken back.)
-            self._begin(reader)
+            begun = self._begun.get(reader)
+            if begun is None or begun.moves != reader.progress.moves:
+                self._begun[reader] = _Begun(reader)
             if reader.buffer.retained_from is not None:
                 reader.progress.note_skip(piece.columns.offset(piece.start))
             reader.take(1)
