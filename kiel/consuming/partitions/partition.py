@@ -21,6 +21,9 @@ if TYPE_CHECKING:
 
 TIMESTAMP_TYPES = ("create", "append")
 
+# An instance without aborted transactions never changes, so all such chunks share it.
+_NONE_ABORTED = records.AbortedTransactions(())
+
 # What PartitionReader.peek gives while there is work before the next records: look at the clock, then go on.
 WORKING = object()
 
@@ -48,6 +51,7 @@ class Chunk(object):
 
     __slots__ = (
         "span", "size", "aborted", "next_offset", "leader_epoch", "cause", "bytes_sent", "first_size", "lacks_topic_id",
+        "was_cut",
     )  # fmt: skip
 
     def __init__(self, span, aborted, lacks_topic_id=False):
@@ -56,6 +60,7 @@ class Chunk(object):
         self.leader_epoch = -1
         self.size = self.bytes_sent = span.end - span.start
         self.first_size = None  # the size of the first batch, if the chunk has no whole batch to deliver
+        self.was_cut = False  # the broker sent only a part of the first batch, whose size is known
 
     def measure(self):
         """Yields between pieces of the work, so that the caller can look at its clock."""
@@ -67,15 +72,8 @@ class Chunk(object):
             self.cause = error
         if self.next_offset is None:
             self.first_size = records.first_size(self.span)
-        self._keep(size)
-
-    @property
-    def was_cut(self):
-        """Whether the broker sent nothing but a part of the first batch, and it is known how large that is."""
-        return self.next_offset is None and self.cause is None and self.first_size is not None
-
-    def _keep(self, size):
-        """Keep no more than `size` bytes, and not the whole response for the sake of a small part of it."""
+            self.was_cut = self.cause is None and self.first_size is not None
+        # Keep no more than `size` bytes, and not the whole response for the sake of a small part of it.
         self.size = size
         start, end = self.span.start, self.span.start + size
         if 4 * size < len(self.span.data):
@@ -437,7 +435,9 @@ class PartitionReader(object):
     @property
     def lag(self):
         """How many offsets the position is behind the end; None while either isn't known."""
-        return None if self.end is None or self.position is None else max(0, self.end - self.position)
+        end = self.end
+        position = self.progress.position
+        return None if end is None or position is None else max(0, end - position)
 
     @property
     def total_lag(self):
@@ -519,7 +519,8 @@ class PartitionReader(object):
         self.progress.take(self.piece, count)
 
     def _read(self, chunk):
-        span, aborted = chunk.span, records.AbortedTransactions(chunk.aborted)
+        span = chunk.span
+        aborted = records.AbortedTransactions(chunk.aborted) if chunk.aborted else _NONE_ABORTED
         cursor = span.start
         while cursor < span.end:
             batch, hidden = records.next_run(

@@ -97,7 +97,8 @@ class ReadyPartitions(object):
             filled = self._filled.get(topic)
             if not filled:
                 return
-            reader = self._open_batches.next_to_finish(topic) or next(iter(filled))
+            unfinished = self._open_batches.next_to_finish(topic) if self._open_batches.size else None
+            reader = unfinished or next(iter(filled))
             filled[reader] = filled.pop(reader)
             if not reader.withheld:
                 yield reader
