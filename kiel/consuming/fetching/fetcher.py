@@ -61,7 +61,7 @@ class Fetcher(object):
         "_retaining", "_stale", "_tasks", "_tending", "_topic_ids", "_untils", "assignment", "bells", "bounds",
         "changes", "denied_at", "end_offsets", "gone", "has_fetched", "held_topics", "holds", "is_in_use", "last_error",
         "loops", "on_log_start", "open_transactions", "pacing", "paused", "read_counts", "readers", "reset_gaps",
-        "room", "seeks", "skip_warnings", "__dict__", "__weakref__",
+        "room", "seeks", "skip_warnings", "turn", "has_buffered", "wake", "__dict__", "__weakref__",
     )  # fmt: skip
 
     def __init__(self, client, tasks, assignment):
@@ -100,6 +100,12 @@ class Fetcher(object):
         self.reset_gaps = ResetGaps()
         self.bounds = {}  # {topic: StopAt}, which takes precedence
         self.seeks = []  # the PendingSeeks, oldest first
+
+        # An operation that one component performs alone is its bound method, which costs no further call.
+        self.turn = self._ready.turn
+        self.has_buffered = self._ready.has_records
+        # This wakes the loops that wait for buffer space. A reader's change wakes the others, through ``changed``.
+        self.wake = self.room.ring
 
     @property
     def prefetch_bytes(self):
@@ -241,10 +247,6 @@ class Fetcher(object):
         if reader.leader.loop is not None:
             reader.leader.loop.look_at(reader)
 
-    def turn(self, topic):
-        """The topic's readers that have something to hand out, one after the other: see ReadyPartitions."""
-        return self._ready.turn(topic)
-
     def retain(self, reader):
         # type: (PartitionReader) -> None
         """Keep the encoded records that the reader delivers until ``release``, so that a rewind need not fetch them."""
@@ -276,10 +278,6 @@ class Fetcher(object):
     def topics_with_news(self):
         """The topics that may have something to hand out or to tell."""
         return self._ready.topics
-
-    def has_buffered(self, topic):
-        """Whether something of the topic can be taken right now."""
-        return self._ready.has_records(topic)
 
     def fail(self, reader, error):
         """Have the application hear of `error` from its next consume() of the topic."""
@@ -317,10 +315,6 @@ class Fetcher(object):
                     bound.note_error(error)
                 return error
         return None
-
-    def wake(self):
-        """Wake the loops that wait for buffer space. A reader's change wakes the other loops, through ``changed``."""
-        self.room.ring()
 
     # -- a loop a broker
 
