@@ -33,7 +33,7 @@ class AutomaticCommits:
 
     def wake(self) -> None:
         """Commit the pending offsets when they are due."""
-        if self._group.autocommits and not self._is_running and self._commits.pause(clock.now()) is not None:
+        if not self._is_running and self._group.autocommits and self._commits.pause(clock.now()) is not None:
             self._is_running = True
             loop_affinity.call_on(self._group.client.loop, lambda: self._group.tasks.spawn(self._run()))
 
