@@ -18,6 +18,7 @@ raises ProtocolError, unless it is the default or the field is ignorable; so do 
 strict decoding.
 """
 
+import functools
 from typing import TYPE_CHECKING
 
 from kiel.exc import ProtocolError
@@ -29,8 +30,6 @@ if TYPE_CHECKING:
     from typing import Any, Optional, Tuple  # noqa: F401
 
 __all__ = ["Field", "Message", "Request", "Response", "Struct"]
-
-_plans, _plans_in_steps = {}, {}
 
 
 class Message(Struct):
@@ -86,7 +85,7 @@ class Message(Struct):
     def decode_in_steps(cls, data, version, start=0, is_strict=True):
         """As `decode`, for a message that may be long: a generator of None after each step, and of the message last."""
         try:
-            for read in _plan(cls, version, _plans_in_steps, compile_steps)(data, start, len(data)):
+            for read in _plan(cls, version, compile_steps)(data, start, len(data)):
                 if read is None:
                     yield None
             made = _whole(read, data, version, is_strict)
@@ -147,12 +146,9 @@ def _whole(read, data, version, is_strict):
     return made
 
 
-def _plan(cls, version, plans=_plans, compile_one=compile_plan):
-    try:
-        return plans[cls][version]
-    except KeyError:
-        first, last = cls.versions
+@functools.cache
+def _plan(cls, version, compile_one=compile_plan):
+    first, last = cls.versions
     if not first <= version <= last:
         raise ProtocolError("unsupported version (kiel supports %d to %d)" % (first, last))
-    plan = plans.setdefault(cls, {})[version] = compile_one(cls, version, cls.is_flexible(version))
-    return plan
+    return compile_one(cls, version, cls.is_flexible(version))
