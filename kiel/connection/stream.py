@@ -96,11 +96,12 @@ class BrokerStream(iostream.IOStream):
 
     # CPython keeps at most 30 attributes inside an object. With more, each access goes through a separate dict.
     __slots__ = (
-        "_is_paused", "_is_write_blocked", "_on_close", "_on_data", "_read_socket", "_receive_buffer", "_write_error",
-        "_write_socket", "active_at",
+        "_is_paused", "_is_write_blocked", "_on_close", "_on_data", "_read_into", "_read_socket", "_receive_buffer",
+        "_write_error", "_write_socket", "active_at",
     )  # fmt: skip
 
     _max_write_bytes = _WINDOWS_WRITE_BYTES if sys.platform == "win32" else sys.maxsize
+    _buffers_input = False  # whether `_has_unpolled_input` can be true
 
     def __init__(self, sock: socket.socket, **options: Any) -> None:
         # IOStream allocates a chunk for every read, but ReadBuffer supplies the buffers here.
@@ -108,6 +109,7 @@ class BrokerStream(iostream.IOStream):
         # Calling super() for each read and write would cost an awaited produce() 0.6% more instructions.
         self._read_socket = super().read_from_fd
         self._write_socket = super().write_to_fd
+        self._read_into: Callable[[memoryview], int | None] = self._read_socket
         self.active_at = 0.0
         self._is_paused = True
         self._is_write_blocked = False
@@ -184,12 +186,10 @@ class BrokerStream(iostream.IOStream):
             data = self._receive_buffer.buffer_updated(count)
             if data is not None:
                 self._on_data(data)
-            self._schedule_receive()
+            if self._write_error is not None or self._buffers_input:
+                self._schedule_receive()
         elif count == 0 or self._write_error is not None:
             self._close_with(self._write_error)
-
-    def _read_into(self, buffer: memoryview) -> int | None:
-        return self._read_socket(buffer)
 
     def _schedule_receive(self) -> None:
         """Read again in the cases that polling does not report."""
@@ -215,8 +215,13 @@ class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
 
     # OpenSSL fails if the retry of a blocked write is shorter, and reports no progress until a write is complete.
     _max_write_bytes = _WINDOWS_WRITE_BYTES
+    _buffers_input = True
     _is_at_end = False
     _read_error: Exception | None = None
+
+    def __init__(self, sock: socket.socket, **options: Any) -> None:
+        super().__init__(sock, **options)
+        self._read_into = self._read_records
 
     @classmethod
     def upgrade(cls, plain: BrokerStream, context: ssl.SSLContext, host: str) -> TLSBrokerStream:
@@ -238,13 +243,13 @@ class TLSBrokerStream(BrokerStream, iostream.SSLIOStream):
             raise
         return stream
 
-    def _read_into(self, buffer: memoryview) -> int | None:
+    def _read_records(self, buffer: memoryview) -> int | None:
         """OpenSSL returns one TLS record per call. Read on, so that each does not cost an event-loop iteration."""
         if self._is_at_end:
             if self._read_error is not None:
                 raise self._read_error
             return 0
-        read = super()._read_into
+        read = self._read_socket
         total = read(buffer)
         count = total
         # The end of the stream or an error is reported by the next call, after these bytes are delivered.
