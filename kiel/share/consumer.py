@@ -196,6 +196,7 @@ class ShareConsumer(ProcessOwner, Subscriber, Client):
         for topic in self._subscription.release(lambda _: False):
             self._fetcher.forget(topic)
             self.skipped.pop(topic, None)
+            self._holds.dead_letters.written.pop(topic, None)
             self._durations.forget(HANDLER, topic)
 
     def _stop_before_connection(self, is_kept: Callable[[str], bool], removed: set[str]) -> None:
@@ -457,6 +458,8 @@ class ShareConsumer(ProcessOwner, Subscriber, Client):
         for (topic, partition), counts in self._fetcher.consumed.items():
             found["consumed"].setdefault(topic, {})[partition] = dict(counts)
         found["skipped"] = self._holds.skip_counts(self.subscribed)
+        may_dead_letter = self.subscribed if self.on_error == "dead-letter" else ()
+        found["dead_lettered"] = self._holds.dead_letters.counts(may_dead_letter)
         found["held"] = held_counts(self._delivery.buffer.health(), self.subscribed)
         group = self._group
         is_member = self._group.member.is_assigned

@@ -57,7 +57,7 @@ async def test_next_owner_gets_a_record_whose_dead_letter_was_not_written(cluste
     await reading
     [dead] = cluster.records(DLQ, bytes)
     assert (handled, dead.value, dict(dead.headers)["__dlq.errors.offset"]) == ([0, 2], b"{", b"1")
-    assert consumer.skipped == {"t": 1}
+    assert (consumer.skipped, consumer.metrics()["dead_lettered"]) == ({}, {"t": 1})
     logbook.allow("t[0]")
     logbook.allow(DLQ)
 
@@ -144,6 +144,6 @@ async def test_failed_handler_repeats_no_dead_letter(kiel_cluster, logbook, batc
         loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch)
         await kiel_cluster.caught_up(GROUP, "t")
     await loop
-    assert (kiel_cluster.values(DLQ, bytes), consumer.skipped) == ([b"{", b"["], {"t": 2})
+    assert (kiel_cluster.values(DLQ, bytes), consumer.metrics()["dead_lettered"]) == ([b"{", b"["], {"t": 2})
     logbook.expect("sent to the dead-letter topic")
     logbook.expect("RuntimeError: down")

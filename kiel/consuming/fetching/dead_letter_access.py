@@ -1,7 +1,8 @@
 """Gives a consumer dead letters outside ``process()``. The writer and its clients exist only once a record fails."""
 
 import asyncio
-from collections.abc import Callable
+import collections
+from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from kiel.protocol.produce import ProduceRequest
@@ -32,6 +33,7 @@ class DeadLetterAccess:
         self._client = client
         self._writer: Writer | None = None
         self.own_group: str | None = None
+        self.written: collections.Counter[str] = collections.Counter()  # by the topic of the failed record
 
     @property
     def group(self) -> str | None:
@@ -52,4 +54,14 @@ class DeadLetterAccess:
         if self._writer is None:
             assert self.group is not None
             self._writer = self.new_writer(self.group)
-        return self._writer.write(record, error, attempts)
+        write = self._writer.write(record, error, attempts)
+        write.add_done_callback(lambda done: self._count(record.topic, done))
+        return write
+
+    def _count(self, topic: str, write: asyncio.Task[None]) -> None:
+        if not write.cancelled() and write.exception() is None:
+            self.written[topic] += 1
+
+    def counts(self, topics: Iterable[str]) -> dict[str, int]:
+        """Return ``metrics()["dead_lettered"]``. The `topics` start at zero, so that an alert sees the first one."""
+        return dict.fromkeys(topics, 0) | dict(self.written)

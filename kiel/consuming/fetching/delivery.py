@@ -338,8 +338,7 @@ class Delivery(object):
             reader.hold.wait_at_bad_record(error, dead_letter_failure(failure))
             return
         reader.hold.end()
-        self._skipped[reader.topic] += 1
-        self._skip(reader, piece)
+        self._move_past(reader, piece)
         if reader.partition not in dict(self.runs):
             # Otherwise a program that cancels its idle calls would write the dead letter again in each.
             self._begun[reader].rewind_to = reader.progress.position
@@ -362,6 +361,11 @@ class Delivery(object):
 
     def _skip(self, reader, piece):
         if reader.piece is piece:
+            self._fetcher.holds.skipped[reader.topic] += 1
+        self._move_past(reader, piece)
+
+    def _move_past(self, reader, piece):
+        if reader.piece is piece:
             # What isn't handed out takes nothing off what this call may hand out. (All may have been taken back.)
             begun = self._begun.get(reader)
             if begun is None or begun.moves != reader.progress.moves:
@@ -369,7 +373,6 @@ class Delivery(object):
             if reader.buffer.retained_from is not None:
                 reader.progress.note_skip(piece.columns.offset(piece.start))
             reader.take(1)
-            self._fetcher.holds.skipped[reader.topic] += 1
             self._begun[reader].count += 1
 
     def _call_on_error(self, reader, piece, error):

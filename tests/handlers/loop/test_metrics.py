@@ -30,3 +30,22 @@ async def test_failed_calls_and_the_age_of_a_retry_are_exported(cluster, logbook
     await consumer.close()
     await loop
     logbook.expect("at offset 500")
+
+
+@pytest.mark.real_time
+@async_test
+async def test_dead_letters_of_both_settings_are_exported(cluster, logbook):
+    def handle(value):
+        if value == 500:
+            raise kiel.Reject("invalid")
+
+    cluster.produce("t", b"{", serializer=bytes)
+    consumer = await member_of(cluster, on_error="dead-letter")
+    loop = kiel.consume_until_closed(consumer, "t", handle)
+    await cluster.caught_up(GROUP, "t")
+    found = await scrape(clients=[consumer])
+    assert value(found["kiel_process_records_total"], outcome="dead_lettered", messaging_destination_name="t") == 2
+    assert value(found["kiel_consumer_skipped_total"], messaging_destination_name="t") == 0
+    await consumer.close()
+    await loop
+    logbook.expect("sent to the dead-letter topic")
