@@ -234,7 +234,8 @@ class HandlerRunner:
         """Raise an error, unless `on_failure` has finished the call's record."""
         if self._timeout is not None or not batch.is_running or batch.acknowledgements.refusal is not None:
             raise error
-        record = await self._rejections.apply(batch, error, functools.partial(self._await_callback, batch))
+        has_aborted = self._call is not None and self._call.has_aborted
+        record = await self._rejections.apply(batch, error, has_aborted, functools.partial(self._await_callback, batch))
         if self._timeout is None and self._call is not None and self._call.has_aborted:
             batch.seek_past_rewound(record)
 

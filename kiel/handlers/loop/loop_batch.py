@@ -209,6 +209,11 @@ class LoopBatch:
                     return columns.records(self.topic, partition, timestamp_type, index, [columns.values[index]])[0]
         return None
 
+    def is_rewound(self, record: Record) -> bool:
+        """Whether a record of this batch will be delivered again."""
+        reader = self.assignment.reader((self.topic, record.partition))
+        return reader is not None and reader.position is not None and reader.position <= record.offset
+
     def seek_past_rewound(self, record: Record) -> None:
         """Move past a finished record to which an aborted transaction has rewound its partition."""
         reader = self.assignment.reader((self.topic, record.partition))

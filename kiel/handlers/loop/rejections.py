@@ -18,6 +18,7 @@ lazy from kiel.protocol.records import Record
 WRITE_SECONDS = 5.0
 
 HELD = 'retrying, because on_failure is "hold"'
+REWOUND = "retrying, because give_back() or seek() has rewound the record, so on_failure does not apply"
 UNIDENTIFIED = (
     "retrying, because an override of consume() has changed the batch, so on_failure cannot be applied to one record. "
     "Filter in the handler, and convert in the deserializer"
@@ -44,8 +45,11 @@ class Rejections:
         self._warnings = LogOnce(log, INTERVAL_SECONDS)
         self._writes: dict[int, tuple[Record, asyncio.Task[None]]] = {}  # by partition, until its outcome is read
 
-    def why_held(self, batch: LoopBatch, error: Exception) -> str | None:
-        """Return what the log says about a rejection that `on_failure` cannot end, or None for any other error."""
+    def why_held(self, batch: LoopBatch, error: Exception, has_aborted: bool = False) -> str | None:
+        """Return what the log says about a rejection that `on_failure` cannot end, or None for any other error.
+
+        `has_aborted` says that the call's own transaction has rewound its input.
+        """
         if not is_rejection(error):
             return None
         if self._on_failure == HOLD:
@@ -53,15 +57,21 @@ class Rejections:
         obstacle = self._holds.dead_letters.obstacle if self._on_failure == DEAD_LETTER else None
         if obstacle is not None:
             return "retrying. " + without_dead_letters("on_failure", obstacle)
-        return UNIDENTIFIED if not batch.is_intact and batch.raw_record_of_call() is None else None
+        record = batch.raw_record_of_call()
+        if record is None:
+            return None if batch.is_intact else UNIDENTIFIED
+        # Each redelivery would write another dead letter, without a backoff.
+        return REWOUND if self._on_failure != RAISE and not has_aborted and batch.is_rewound(record) else None
 
-    async def apply(self, batch: LoopBatch, error: Exception, wait: Callable[[object], Awaitable[None]]) -> Record:
+    async def apply(
+        self, batch: LoopBatch, error: Exception, has_aborted: bool, wait: Callable[[object], Awaitable[None]]
+    ) -> Record:
         """Finish the call's only record, and return it. Raise an error if the call has failed like any other.
 
         `wait` waits for a callback's result.
         """
         record = batch.raw_record_of_call() if is_rejection(error) else None
-        if record is None or self.why_held(batch, error) is not None:
+        if record is None or self.why_held(batch, error, has_aborted) is not None:
             raise error
         if self._on_failure == RAISE:
             self._fail(error)

@@ -124,6 +124,28 @@ async def test_record_holds_its_partition_unless_on_failure_succeeds(logbook, ca
     logbook.expect(expected.get(cause, "set on_failure to a callback"))
 
 
+@pytest.mark.parametrize("batch", [False, True])
+@async_test
+async def test_record_that_is_given_back_is_retried_without_dead_letters(cluster, logbook, batch):
+    cluster.create_topic(DLQ, 1)
+    consumer = await member_of(cluster)
+    sink = Sink(0)
+
+    def handle(argument):
+        try:
+            sink(argument)
+        except kiel.Reject:
+            consumer.give_back("t")
+            raise
+
+    loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch)
+    await until(lambda: attempts(consumer) >= 8 or cluster.values(DLQ))
+    sink.bad.clear()
+    await finish(cluster, consumer, loop)
+    assert (sink.finished, cluster.values(DLQ)) == (VALUES, [])
+    logbook.expect("give_back() or seek() has rewound the record")
+
+
 @pytest.mark.parametrize("stop", ["close", "cancel", "shutdown", "rebalance"])
 @async_test
 async def test_record_is_committed_only_after_on_failure_has_returned(cluster, stop):
