@@ -34,7 +34,10 @@ PARTLY_SKIPPED = "retrying, except for the records that seek() has skipped"
 
 # `offsets` are those of the failed call in one partition. Its next attempt takes the first `retry_size` of them.
 # The partition waits at `position`, which precedes them if there is a gap in the log.
-_Failure = collections.namedtuple("_Failure", "since position offsets retry_size attempts error")
+# `is_held` says that the latest attempt was rejected, and `on_failure` does not end that.
+_Failure = collections.namedtuple(
+    "_Failure", "since position offsets retry_size attempts error is_held", defaults=[False]
+)
 
 
 def describe(topic: str, offsets: CallOffsets) -> str:
@@ -95,12 +98,12 @@ class Failures:
             return not error.permanent and consumer.auto_offset_reset != "none"
         return not is_non_retriable(error)
 
-    def _add(self, partition: int | None, offsets: Any, cause: str) -> None:
+    def _add(self, partition: int | None, offsets: Any, cause: str, is_held: bool = False) -> None:
         before = self.by_partition.get(partition)
         failure = _Failure(clock.now(), offsets[0], offsets, len(offsets), 1, cause)
         if before is not None and before.offsets[0] == offsets[0]:
             failure = before._replace(position=offsets[0], attempts=before.attempts + 1, error=cause)
-        self.by_partition[partition] = failure
+        self.by_partition[partition] = failure._replace(is_held=is_held)
 
     def attempts(self, offsets: CallOffsets) -> int:
         """Return how often the call that was last added has failed."""
@@ -159,7 +162,7 @@ class Failures:
         self._assignment.failed_calls[self._topic] += 1
         cause = _cause(error)
         for partition in offsets:
-            self._add(partition, offsets[partition], cause)
+            self._add(partition, offsets[partition], cause, is_held=why_held is not None)
         action = self._action(offsets)
         if action == RETRYING and is_intact and only_record(offsets) is None and is_rejection(error):
             # The batch is halved at once, and the log names the record that remains.
@@ -275,6 +278,10 @@ class Failures:
             "error": failure.error,
             "retrying_ms": (clock.now() - failure.since) * 1000,
         }
+
+    def held_partitions(self) -> list[int]:
+        """Return the partitions that wait at a rejected record."""
+        return [each for each, failure in list(self.by_partition.items()) if each is not None and failure.is_held]
 
     def metrics(self) -> dict[int, dict[str, float]]:
         """Return the age of each assigned partition's failure, or 0."""
