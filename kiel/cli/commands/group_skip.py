@@ -184,7 +184,8 @@ class SkipCommand:
             text += "If a member's log names this record, follow the advice in its latest line"
             raise UsageError(text % (self._group, self._name, reason))
         text = "group %s has not reported the skip of %s in time (api_timeout_ms). %s. "
-        text += "The handler may still be running, or may have succeeded; check the member's log"
+        text += "The handler may still be running, or may have succeeded; check the member's log. "
+        text += "If the handler hangs, run the command again with api_timeout_ms above its handler_timeout_ms"
         raise DeadlineError(text % (self._group, self._name, reason))
 
     def _denial(self, error: AuthorizationError) -> KielError:
