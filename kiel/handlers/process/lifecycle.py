@@ -185,6 +185,11 @@ class BaseProcessing[Context: ProcessingContext]:
         found["processing"] = self.health()
         found["held"] = found["processing"]["held"]
         retrying = {} if self._runner is None else self._runner.retrying()
+        for topic, failure in retrying.items():
+            hold = found["held"].get(topic, {}).get(failure["partition"])
+            if hold is not None and hold["offset"] == failure["offset"]:
+                # The tracker does not count the attempts of a hold.
+                failure["attempts"] += hold["attempts"]
         if retrying:
             found["retrying"] = retrying
 

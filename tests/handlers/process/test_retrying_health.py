@@ -10,7 +10,7 @@ from tests.support.clients import GROUP, member_of
 from tests.support.waiting import until
 
 
-@pytest.mark.parametrize("engine", ["loop", "process"])
+@pytest.mark.parametrize("engine", ["loop", "process", "process with a hold"])
 @async_test
 async def test_retrying_describes_the_failing_record(kiel_cluster, logbook, engine):
     kiel_cluster.create_topic("t", 1)
@@ -24,6 +24,8 @@ async def test_retrying_describes_the_failing_record(kiel_cluster, logbook, engi
     consumer = await member_of(kiel_cluster)
     if engine == "loop":
         running = kiel.consume_until_closed(consumer, "t", handle, records=True)
+    elif engine == "process with a hold":
+        running = consumer.process(handle, max_attempts=1, on_failure="hold", backoff_ms=50, backoff_max_ms=50)
     else:
         running = consumer.process(handle, max_attempts=1000, backoff_ms=50, backoff_max_ms=50)
     await until(lambda: "retrying" in consumer.health())
