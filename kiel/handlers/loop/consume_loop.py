@@ -99,7 +99,7 @@ def consume_until_closed(
     records: bool = False,
     batch: bool = False,
     start: Start = None,
-    handler_timeout_ms: float | None = 300000,
+    handler_timeout_ms: float | None = 290000,
     split_after_ms: float | None = None,
     on_failure: OnFailure = "dead-letter",
 ) -> Future[None]:
@@ -116,7 +116,8 @@ def consume_until_closed(
     :param batch: pass a non-empty list of at most `max_poll_records`, which succeeds or fails as a whole
     :param start: where a SingleConsumer :ref:`starts <start-position>`
     :param handler_timeout_ms: the time limit for one call of the handler, or None. kiel cancels a native coroutine that
-        exceeds it, and retries the call like any other failed one
+        exceeds it, and retries the call like any other failed one. Keep it below the consumer's `max_poll_interval_ms`:
+        a member that has left its group forgets the failure, so ``kiel groups skip`` cannot skip the record
     :param split_after_ms: with `batch`, how long a failed batch is retried whole, while the other partitions wait. It
         is then halved to find a bad record. None means the consumer's `retry_backoff_max_ms`, and 0 the first failure
     :param on_failure: what to do with a rejected record. "dead-letter" writes it to ``dlq.GROUP.TOPIC``, or holds it
@@ -267,7 +268,7 @@ class ConsumeLoop:
         self._state = LoopState()
         self._released: Future[None] = Future()
         self._drain_end = float("inf")
-        self.failures = Failures(consumer, topic)
+        self.failures = Failures(consumer, topic, lambda offsets: self._calls.interrupt(offsets))
         self._retries = Retries(consumer, topic, self.failures, wants_batch, split_after_ms)
         self._rejections = Rejections(consumer, self.failures, on_failure, self._end)
         group = self._assignment.fetcher.holds.dead_letters.group

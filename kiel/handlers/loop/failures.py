@@ -70,10 +70,14 @@ def _own_kind(error: BaseException) -> int:
 
 
 class Failures:
-    """Keeps a failure per partition, because the other partitions' records succeed between its attempts."""
+    """Keeps a failure per partition, because the other partitions' records succeed between its attempts.
 
-    def __init__(self, consumer: BaseConsumer, topic: str) -> None:
+    :param interrupt: cancels the running call, if it has exactly these records
+    """
+
+    def __init__(self, consumer: BaseConsumer, topic: str, interrupt: Callable[[CallOffsets], None]) -> None:
         self._consumer = consumer
+        self._interrupt = interrupt
         self._assignment = internal_api.assignment(consumer)
         self._holds = self._assignment.fetcher.holds
         self._topic = topic
@@ -214,8 +218,16 @@ class Failures:
             is_running = self._assignment.loops.get(self._topic) is loop
             return is_running and latest is not None and (latest.since, latest.offsets[0]) == began
 
-        skip = skip or requests.seek_past(reader, offset)
-        return requests.failed((self._topic, partition), offset, is_failing, skip, is_outage=is_outage(error))
+        skip_now = skip or requests.seek_past(reader, offset)
+
+        def try_skip() -> bool:
+            is_skipped = skip_now()
+            if not is_skipped and isinstance(error, exc.HandlerTimeoutError):
+                # A retry that hangs again would outlast the command. Its failure offers the skip again.
+                self._interrupt(offsets)
+            return is_skipped
+
+        return requests.failed((self._topic, partition), offset, is_failing, try_skip, is_outage=is_outage(error))
 
     def _action(self, offsets: CallOffsets) -> str:
         """Return what the log says will happen to the failed records."""

@@ -21,6 +21,7 @@ from kiel.handlers.loop.loop_state import RUNNING
 from kiel.runtime import awaitable_results, callback_errors, clock, futures
 from kiel.runtime.callback_scope import CallbackScope, is_plain_callback
 from kiel.runtime.log_once import INTERVAL_SECONDS, LogOnce
+lazy from kiel.consuming.consumer_interface import CallOffsets
 lazy from kiel.handlers.loop.loop_batch import LoopBatch
 lazy from kiel.handlers.loop.loop_state import LoopState
 lazy from kiel.handlers.loop.rejections import Rejections
@@ -42,6 +43,7 @@ RENAME_SECONDS = 1.0
 CLEANUP_SECONDS = 30.0
 
 TIMED_OUT = "the handler did not finish %s within %d ms (handler_timeout_ms)%s"
+INTERRUPTED = "the handler for %s was cancelled for `kiel groups skip`, because its previous attempt timed out"
 STILL_RUNNING = (
     "%s. It %s, and a retry would overlap it; give the calls that it makes a timeout, or raise handler_timeout_ms. "
     "If it hangs in a thread, that thread keeps the process from exiting, unless the program calls os._exit()"
@@ -356,13 +358,25 @@ class HandlerRunner:
 
     def _time_out(self, task: asyncio.Task[None]) -> None:
         text = TIMED_OUT % (self._describe_call(), round(self._limit * 1000), self._waiting_at(task))
-        pending = self._pending_work()
-        if not set(pending).issubset(self._own_tasks):
+        if not self._is_cancellable():
             reason = "is a gen.coroutine or has returned a Future, which kiel cannot cancel"
             self._fail(HandlerTimeoutError(STILL_RUNNING % (text, reason)))
             return
+        self._cancel(task, text)
+
+    def interrupt(self, offsets: CallOffsets) -> None:
+        """End a retry of these records as its timeout would, so that a skip need not wait for that."""
+        if self._task is None or self._timeout is not None or not self._batch.is_running:
+            return
+        if self._batch.offsets_of_call() == offsets and self._is_cancellable():
+            self._cancel(self._task, INTERRUPTED % self._describe_call())
+
+    def _is_cancellable(self) -> bool:
+        return set(self._pending_work()).issubset(self._own_tasks)
+
+    def _cancel(self, task: asyncio.Task[None], text: str) -> None:
         self._timeout = HandlerTimeoutError(text)
-        for each in pending or [task]:
+        for each in self._pending_work() or [task]:
             each.cancel()
         self._alarm.set_in(CLEANUP_SECONDS)
 

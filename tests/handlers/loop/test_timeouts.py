@@ -2,14 +2,17 @@
 
 import asyncio
 import contextlib
+import inspect
 
 import pytest
 from tornado import gen
 
 import kiel
+from kiel.handlers.loop.batch_size import MAX_SECONDS
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import GROUP, member_of
 from tests.support.loop_handlers import committed_offset
+from tests.support.skip_operator import Operator
 from tests.support.waiting import until
 
 
@@ -60,6 +63,34 @@ async def test_cancelled_call_holds_only_its_partition_until_it_succeeds(cluster
     await loop
     assert finished == [0, "fixed", 1, 2]
     assert "waiting at test_timeouts.py" in logbook.expect("did not finish")[0]
+
+
+@pytest.mark.parametrize("batch", [False, True])
+@async_test
+async def test_skip_does_not_wait_for_the_next_timeout(cluster, logbook, batch):
+    finished = []
+
+    async def handle(argument):
+        if argument in (1, [1]):
+            await hang()
+        finished.append(argument[0] if batch else argument)
+
+    consumer = await member_of(cluster, max_poll_records=1)
+    loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch, handler_timeout_ms=20000)
+    await until(lambda: "retrying" in consumer.health(), seconds=25, interval=0.5)
+    assert await Operator(consumer, 1).skip()
+    await cluster.caught_up(GROUP, "t")
+    await consumer.close()
+    await loop
+    assert finished == [0, 2]
+    logbook.expect("the handler failed for t[0] at offset 1")
+    logbook.expect("skipped t[0] at offset 1")
+
+
+def test_default_timeout_precedes_a_members_departure():
+    timeout_ms = inspect.signature(kiel.consume_until_closed).parameters["handler_timeout_ms"].default
+    poll_interval_ms = inspect.signature(kiel.ManagedConsumer).parameters["max_poll_interval_ms"].default
+    assert timeout_ms + MAX_SECONDS * 1000 < poll_interval_ms
 
 
 @async_test
