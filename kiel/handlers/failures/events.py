@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from tornado import gen
 
+import kiel
 from kiel.handlers.failures.callback_results import error_of, is_stop_request, stop_request_error
 from kiel.handlers.tracker.circuit_breaker import CircuitBreaker
 from kiel.handlers.tracker.partition_state import WAITING, Task
@@ -49,7 +50,7 @@ _BREAKER_SETTINGS = ", add the error to dont_retry, or set circuit_breaker_max_o
 WITHHELD = "withheld"
 
 # Directories that do not contain application code
-_KIEL = os.path.dirname(os.path.dirname(os.path.abspath(__file__))) + os.sep
+_KIEL = os.path.dirname(os.path.abspath(kiel.__file__)) + os.sep
 _LIBRARIES = tuple({sysconfig.get_path(name) + os.sep for name in ("stdlib", "platstdlib", "purelib", "platlib")})
 
 
