@@ -40,16 +40,19 @@ def child_interruption(raised: BaseException) -> ChildInterruptedError | None:
     return error
 
 
-@contextlib.contextmanager
-def convert_child_interrupts() -> Iterator[None]:
-    """Raise ChildInterruptedError instead of a worker's KeyboardInterrupt. It must not reach the top of a task."""
-    try:
-        yield
-    except KeyboardInterrupt as raised:
-        error = child_interruption(raised)
-        if error is None:
-            raise
-        raise error from raised
+class convert_child_interrupts:
+    """Raises ChildInterruptedError instead of a worker's KeyboardInterrupt. It must not reach the top of a task.
+
+    Every batch of a loop enters it, and ``contextlib.contextmanager`` would run five functions instead of two.
+    """
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, raised: BaseException | None, traceback: object) -> None:
+        error = None if raised is None else child_interruption(raised)
+        if error is not None:
+            raise error from raised
 
 
 def error_of(ended: asyncio.Future[Any]) -> BaseException | None:
