@@ -58,7 +58,7 @@ def _runs(records: list[Record]) -> Iterator[tuple[TP, list[int], list[Record]]]
     for partition, group in itertools.groupby(records, operator.attrgetter("partition")):
         run = list(group)
         offsets = [record.offset for record in run]
-        rewinds = [index for index in range(1, len(run)) if offsets[index] <= offsets[index - 1]]
+        rewinds = list(itertools.compress(itertools.count(1), map(operator.le, offsets[1:], offsets)))
         for start, end in zip([0, *rewinds], [*rewinds, len(run)]):
             yield (run[0].topic, partition), offsets[start:end], run[start:end]
 
