@@ -393,7 +393,9 @@ class ConsumeLoop:
         began = clock.now()
         error = None
         while batch.items:
-            raised = yield self._calls.start(batch)
+            attempt = self._calls.start(batch)
+            # Tornado would resume immediately too, but only after unwinding and re-entering every generator.
+            raised = attempt.result() if attempt.done() else (yield attempt)
             refusal = batch.acknowledgements.refusal
             if refusal is not None:
                 # A retry would commit the first transaction's output again.
