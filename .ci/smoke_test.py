@@ -47,7 +47,7 @@ async def order_and_stop(port: int, output: io.StringIO) -> None:
 
 def check_readme_program(codec: str) -> None:
     readme = (CHECKOUT / "README.md").read_text(encoding="utf-8")
-    (program,) = [each for each in re.findall(r"```python\n(.*?)```", readme, re.DOTALL) if "def bill_orders" in each]
+    (program,) = [each for each in re.findall(r"```python\n(.*?)```", readme, re.DOTALL) if "def bill(" in each]
     assert PRODUCER in program, "the README's Tornado application has changed"
     if codec != "none":
         program = program.replace(PRODUCER, f"kiel.Producer(brokers, compression={codec!r})")

@@ -58,7 +58,7 @@ def place_orders(port, names):
 def test_readme_application_bills_every_order(servers, service):
     brokers, zk_hosts = servers
     (port,) = free_ports(1)
-    (listing,) = [each for each in blocks.page("README.md").split("```") if "def bill_orders" in each]
+    (listing,) = [each for each in blocks.page("README.md").split("```") if "def bill(" in each]
     program = listing.partition("\n")[2].partition("with EmbeddedCluster()")[0].replace("8888", str(port))
     program += "ioloop.IOLoop.current().run_sync(lambda: main(%r, %r))" % (brokers, zk_hosts + "/readme")
     service.start([sys.executable, "-u", "-c", program.replace('"billing"', '"readme"')])

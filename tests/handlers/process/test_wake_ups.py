@@ -30,7 +30,7 @@ def test_timeouts_are_checked_only_while_a_handler_waits(orders, monkeypatch, lo
 
     async def scenario():
         async with member(orders) as consumer:
-            processing = consumer.process(handle, timeout_ms=1000, on_event=events.append)
+            processing = consumer.process(handle, handler_timeout_ms=1000, on_event=events.append)
             await produce_orders(orders, 1)
             await until(lambda: events)
             await asyncio.sleep(5)
