@@ -54,7 +54,7 @@ async def run_worker(brokers, topic, payments):
     """Charge orders until SIGTERM, Ctrl-C or a non-retriable error."""
     # The HTTP client allows 10 concurrent requests by default, which would make the other handlers wait.
     httpclient.AsyncHTTPClient.configure(None, max_clients=CONCURRENCY)
-    async with kiel.ManagedConsumer(brokers, GROUP, [topic]) as consumer:
+    async with kiel.ManagedConsumer(brokers, GROUP, [topic], on_error="dead-letter") as consumer:
         for signum in (signal.SIGTERM, signal.SIGINT):
             # close() waits for running handlers and commits the processed records. Then process() returns.
             on_signal(signum, consumer.close)

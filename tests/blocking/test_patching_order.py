@@ -27,7 +27,7 @@ PATCHES = {
     "eventlet-native": "import eventlet; eventlet.monkey_patch(thread=False)\n",
 }
 
-IMPORT = "import ssl\nfrom kiel import BlockingProducer, http_request, sasl\n"
+IMPORT = "import ssl\nfrom kiel import BlockingProducer, sasl\nfrom kiel.net import http_request\n"
 # The application creates the brokers' SSLContext, and kiel creates the issuer's.
 CREATE = """
 tokens = sasl.TokenProvider({url!r}, {client!r}, {secret!r}, ssl_options=dict(ca_certs={ca!r}), proxy={proxy!r})

@@ -23,7 +23,7 @@ def url(kiel_cluster, kiel_zookeeper):
         kiel_cluster.create_topic(topic, partitions=1)
     with contextlib.closing(process.Server("kiel-shop-")) as shop:
         for name, code in shop_example.FILES.items():
-            code = code.replace("seconds=8", "seconds=0.1").replace("self.billing.start(), ", "")
+            code = code.replace("seconds=8", "seconds=0.1").replace('self.billing.start("orders"), ', "")
             pathlib.Path(shop.directory, name).write_text(code)
         servers = ["--brokers", kiel_cluster.brokers[0], "--zookeeper", kiel_zookeeper.hosts[0]]
         shop.start([sys.executable, "serve.py", "--port", "0", *servers])

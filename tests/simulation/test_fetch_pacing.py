@@ -156,16 +156,21 @@ def test_backlog_during_sustained_traffic_waits_for_one_pause_at_most():
     assert default <= 1.1 * unpaced + PAUSE_SECONDS
 
 
-def test_seek_during_a_pause_does_not_wait():
+@pytest.mark.parametrize(
+    "interval_ms, limit",
+    [pytest.param(20, PAUSE_SECONDS / 3, id="pause"), pytest.param(None, 1.5 * PAUSE_SECONDS, id="wait at the broker")],
+)
+def test_seek_waits_only_for_a_fetch_in_flight(interval_ms, limit):
     async def main(world):
-        async with reading(world) as (feed, consumer), running(feed.run(500)):
+        async with reading(world, fetch_interval_ms=interval_ms) as (feed, consumer), running(feed.run(500)):
+            await asyncio.sleep(WARM_UP_SECONDS)
             await until_paused(feed)
             began = clock.now()
             consumer.seek(TOPIC, 0, 0)
             await until(lambda: max(feed.latencies) > 0.4, interval=0.001)
             return clock.now() - began
 
-    assert simulate(main, brokers=3) < PAUSE_SECONDS / 3
+    assert simulate(main, brokers=3) < limit
 
 
 def test_close_during_sustained_traffic_is_not_slower():

@@ -17,13 +17,13 @@ from tornado import gen
 
 import kiel
 from kiel.handlers.failures.callback_results import error_of, is_stop_request, stop_request_error
-from kiel.handlers.tracker.circuit_breaker import CircuitBreaker
-from kiel.handlers.tracker.partition_state import WAITING, Task
-from kiel.handlers.tracker.record_tracker import RecordTracker
 from kiel.metrics.latency_histograms import HANDLER, LatencyHistograms
 from kiel.runtime import awaitable_results, clock, escaping
 from kiel.runtime.error_verdicts import grouped_errors
 from kiel.runtime.log_once import LogOnce
+lazy from kiel.handlers.tracker.circuit_breaker import CircuitBreaker
+lazy from kiel.handlers.tracker.partition_state import WAITING, Task
+lazy from kiel.handlers.tracker.record_tracker import RecordTracker
 
 log = escaping.logger(__name__)
 
