@@ -18,7 +18,7 @@ from tests.support.zookeeper import ZooKeeperServer
 
 pytestmark = [pytest.mark.release, pytest.mark.kafka, pytest.mark.timeout(400)]
 
-TOPICS = "orders", "invoices", "busy", "idle"
+TOPICS = "readme-orders", "orders", "invoices", "busy", "idle"
 
 
 @pytest.fixture(scope="module", params=["0.9.0.1", "4.4.0"])
@@ -61,7 +61,9 @@ def test_readme_application_bills_every_order(servers, service):
     (listing,) = [each for each in blocks.page("README.md").split("```") if "def bill(" in each]
     program = listing.partition("\n")[2].partition("with EmbeddedCluster()")[0].replace("8888", str(port))
     program += "ioloop.IOLoop.current().run_sync(lambda: main(%r, %r))" % (brokers, zk_hosts + "/readme")
-    service.start([sys.executable, "-u", "-c", program.replace('"billing"', '"readme"')])
+    # Its orders have no id, so the shop would hold them on Kafka 0.9.
+    program = program.replace('"billing"', '"readme"').replace('"orders"', '"readme-orders"')
+    service.start([sys.executable, "-u", "-c", program])
     names = ["readme-%d" % number for number in range(50)]
     yield place_orders(port, names)
     yield until(lambda: set(names) <= set(re.findall(r"billed: (\S+)", service.log())), describe=service.log)
@@ -77,7 +79,9 @@ def test_shop_bills_every_order(servers, service, tmp_path):
     for name in names:
         url = "http://127.0.0.1:%d/invoices/%s" % (port, name)
         yield until(
-            lambda url=url: httpclient.AsyncHTTPClient().fetch(url, False), accept=lambda response: response.code == 200
+            lambda url=url: httpclient.AsyncHTTPClient().fetch(url, False),
+            accept=lambda response: response.code == 200,
+            describe=service.log,
         )
 
 
