@@ -18,7 +18,7 @@ lazy from kiel.protocol.records import Record
 WRITE_SECONDS = 5.0
 
 HELD = 'retrying, because on_failure is "hold"'
-REWOUND = "retrying, because give_back() or seek() has rewound the record, so on_failure does not apply"
+REWOUND = "retrying, because the record was given back or a seek has rewound it, so on_failure does not apply"
 UNIDENTIFIED = (
     "retrying, because an override of consume() has changed the batch, so on_failure cannot be applied to one record. "
     "Filter in the handler, and convert in the deserializer"
