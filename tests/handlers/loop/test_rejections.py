@@ -143,7 +143,7 @@ async def test_record_that_is_given_back_is_retried_without_dead_letters(cluster
     sink.bad.clear()
     await finish(cluster, consumer, loop)
     assert (sink.finished, cluster.values(DLQ)) == (VALUES, [])
-    logbook.expect("give_back() or seek() has rewound the record")
+    logbook.expect("was given back or a seek has rewound it")
 
 
 @pytest.mark.parametrize("stop", ["close", "cancel", "shutdown", "rebalance"])
