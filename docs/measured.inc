@@ -1,6 +1,6 @@
 .. begin machine
 
-Environment: compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
+Environment: compiled record codec; confluent-kafka 2.17.0, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.3, msgspec 0.23.0, fastavro 1.16.0, pydantic 2.14.4; Python 3.15.1 (GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end machine
 
@@ -17,7 +17,7 @@ ManagedConsumer (CPU µs/record)             8.0        12  0.65 (0.52–0.88)
 consume_until_closed() (CPU µs/record)      9.9        18  0.54 (0.54–0.78)
 ======================================  =======  ========  ================
 
-Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 26, model 2).
 
 .. end consume-loop
 
@@ -40,28 +40,28 @@ Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2.
 5,000 records/s, consume_until_closed() (p99 ms)           24       3.9                                       6.0 (5.7–6.8)
 =======================================================  ====  ========  ====================  =====  =====================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end live
 
 .. begin cluster
 
-==============================================  =====  ========  ====================  ====================  ====================
-\                                                kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)                 ratio
-==============================================  =====  ========  ====================  ====================  ====================
-Three brokers, 10 records/s (CPU µs/record)     1,600     1,200                 6,700                   330         4.8 (3.9–8.5)
-Three brokers, 10 records/s (p50 ms)              2.9       2.9                    18                   2.3       1.2 (1.041–1.4)
-Three brokers, 200 records/s (CPU µs/record)      960       820                   400                   210         4.5 (4.0–5.3)
-Three brokers, 200 records/s (p50 ms)             2.3       2.2                    17                   2.0   1.1 (0.95–1.4), tie
-Three brokers, 500 records/s (CPU µs/record)      260       620                   230                   180         1.4 (1.1–1.8)
-Three brokers, 500 records/s (p50 ms)              16       2.3                    18                   2.2          7.1 (5.6–11)
-Three brokers, 500 records/s (p99 ms)              36        15                    38                    11         3.5 (2.5–4.2)
-Three brokers, 2,000 records/s (CPU µs/record)     77       180                    55                    62  1.3 (0.999–2.2), tie
-Three brokers, 2,000 records/s (p50 ms)            20       9.1                    22                   5.8          3.5 (2.3–13)
-Three brokers, 2,000 records/s (p99 ms)            45        28                    42                    23         1.9 (1.6–5.1)
-==============================================  =====  ========  ====================  ====================  ====================
+==============================================  =====  ========  ====================  ====================  ===================
+\                                                kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)                ratio
+==============================================  =====  ========  ====================  ====================  ===================
+Three brokers, 10 records/s (CPU µs/record)     1,800     1,400                 7,100                   350        5.0 (4.2–6.0)
+Three brokers, 10 records/s (p50 ms)              3.1       2.9                    19                   2.6      1.2 (1.023–1.5)
+Three brokers, 200 records/s (CPU µs/record)    1,000       970                   540                   240        4.3 (4.0–5.4)
+Three brokers, 200 records/s (p50 ms)             2.4       2.3                    17                   1.9  1.2 (0.99–1.7), tie
+Three brokers, 500 records/s (CPU µs/record)      320       650                   210                   160        1.9 (1.6–2.2)
+Three brokers, 500 records/s (p50 ms)              16       1.9                    16                   1.4          11 (8.2–14)
+Three brokers, 500 records/s (p99 ms)              38        35                    32                    11        3.4 (1.1–7.0)
+Three brokers, 2,000 records/s (CPU µs/record)     85       190                    62                    71  1.2 (0.96–1.3), tie
+Three brokers, 2,000 records/s (p50 ms)            20       9.2                    23                   5.4        3.6 (3.1–6.4)
+Three brokers, 2,000 records/s (p99 ms)            49        68                    64                    18        2.7 (1.7–4.4)
+==============================================  =====  ========  ====================  ====================  ===================
 
-Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2.
+Measured on 2027-01-09 with kiel 0.21.0.dev0.
 
 .. end cluster
 
@@ -80,33 +80,36 @@ Produce and await one at a time         190                    260              
 Produce transactions of ten              95                    140                  140                                        69     1.4 (1.2–1.4)
 =====================================  ====  ===========  ========  ===================  ==================  ====================  ================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end service-cpu
 
 .. begin bulk
 
-===============================================  =========  ===========  ========  ===================  ====================  ============  ===================
-\                                                     kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python                ratio
-===============================================  =========  ===========  ========  ===================  ====================  ============  ===================
-Consume                                          9,500,000      960,000   710,000            1,400,000             1,100,000       180,000        6.6 (6.1–9.6)
-Consume 1 KiB values                             1,500,000                                                           900,000                      1.7 (1.1–2.0)
-Consume batches of one                           5,200,000      140,000   550,000                                  1,100,000                      4.7 (3.4–6.5)
-Consume transactions of one                      3,600,000                                                         1,000,000                      3.6 (3.5–6.4)
-Consume JSON, kiel's default against json.loads  1,100,000                260,000                                    370,000                      3.0 (2.8–3.1)
-Consume gzip                                     3,700,000                                                           580,000                      6.4 (6.0–6.4)
-Consume snappy                                   6,400,000                                                         1,700,000                      3.7 (3.4–6.5)
-Consume lz4                                      7,800,000                                                         1,400,000                      5.6 (4.2–7.5)
-Consume zstd                                     6,000,000                                                         1,800,000                      3.4 (3.3–3.6)
-Consume over TLS                                 4,800,000                                                         1,800,000                      2.6 (2.1–4.2)
-Consume over a 20 ms link                        1,400,000                                                         1,300,000                    1.1 (1.029–1.3)
-Produce                                          2,400,000      780,000   160,000                                  1,300,000        44,000        1.8 (1.7–1.9)
-Produce over TLS                                 2,000,000                                                         1,100,000                      1.8 (1.7–1.9)
-Produce 1 kB values over a 20 ms link              110,000                 36,000                                     41,000                      2.6 (1.2–2.7)
-Produce transactions of 10,000                   1,000,000                                                           580,000                1.8 (0.87–2.3), tie
-===============================================  =========  ===========  ========  ===================  ====================  ============  ===================
+===================================================  =========  ===========  ========  ===================  ====================  ============  =====================
+\                                                         kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python                  ratio
+===================================================  =========  ===========  ========  ===================  ====================  ============  =====================
+Consume                                              9,500,000      960,000   710,000            1,400,000             1,100,000       180,000          6.6 (6.1–9.6)
+Consume 1 KiB values                                 1,500,000                                                           900,000                        1.7 (1.1–2.0)
+Consume batches of one                               5,200,000      140,000   550,000                                  1,100,000                        4.7 (3.4–6.5)
+Consume transactions of one                          3,600,000                                                         1,000,000                        3.6 (3.5–6.4)
+Consume JSON, kiel's default against json.loads [1]    920,000                200,000                                    210,000                        4.3 (2.7–4.6)
+Consume JSON, all clients with msgspec [1]           1,100,000                530,000                                  1,100,000                1.041 (0.94–1.7), tie
+Consume gzip                                         3,700,000                                                           580,000                        6.4 (6.0–6.4)
+Consume snappy                                       6,400,000                                                         1,700,000                        3.7 (3.4–6.5)
+Consume lz4                                          7,800,000                                                         1,400,000                        5.6 (4.2–7.5)
+Consume zstd                                         6,000,000                                                         1,800,000                        3.4 (3.3–3.6)
+Consume over TLS                                     4,800,000                                                         1,800,000                        2.6 (2.1–4.2)
+Consume over a 20 ms link                            1,400,000                                                         1,300,000                      1.1 (1.029–1.3)
+Produce                                              2,400,000      780,000   160,000                                  1,300,000        44,000          1.8 (1.7–1.9)
+Produce over TLS                                     2,000,000                                                         1,100,000                        1.8 (1.7–1.9)
+Produce 1 kB values over a 20 ms link                  110,000                 36,000                                     41,000                        2.6 (1.2–2.7)
+Produce transactions of 10,000                       1,000,000                                                           580,000                  1.8 (0.87–2.3), tie
+===================================================  =========  ===========  ========  ===================  ====================  ============  =====================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
+
+[1] Measured on 2027-01-09 with kiel 0.21.0.dev0.
 
 .. end bulk
 
@@ -120,7 +123,7 @@ Produce and consume 200 records/s (p50)        0.62      0.79                 0.
 Produce 500 records/s over a 20 ms link (p50)    24        31                                                             31   0.77 (0.76–0.77)
 =============================================  ====  ========  ===================  ==================  ====================  =================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end latency
 
@@ -133,7 +136,7 @@ Consume in a web server (event-loop lag, p99)   1.3          4.6        64      
 Consume in a web server (HTTP response, p99)    2.4          8.2        63                   11                   12  0.22 (0.20–0.29)
 =============================================  ====  ===========  ========  ===================  ===================  ================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end lag
 
@@ -147,7 +150,7 @@ Consume (peak MiB)              42           48        47                   92  
 Idle group member (CPU ms/s)   1.9                    2.4                 0.97                                         2.0 (1.7–2.2)
 ============================  ====  ===========  ========  ===================  ====================  ============  ================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end resources
 
@@ -164,7 +167,7 @@ Produce bursts, unsampled trace (CPU µs/record)                        11 (11�
 Produce bursts, sampled trace (CPU µs/record)                          54 (51–57)
 ===============================================  ================================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end scaling
 
@@ -179,7 +182,7 @@ Produce pydantic models (µs)    27                     27  1.025 (0.96–1.040)
 Consume pydantic models (µs)    12                     32         0.36 (0.34–0.36)
 ============================  ====  =====================  =======================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end avro
 
@@ -198,7 +201,7 @@ limit 2,000: throughput (records/s)    2,400,000          700,000            3.5
 limit 2,000: CPU time per record (µs)       0.23             0.67         0.34 (0.31–0.37)
 =====================================  =========  ===============  =====  ================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end share_group
 
@@ -221,7 +224,7 @@ WebSocket, 1,000 resuming pages: longest live delay (ms)   240              230 
 WebSocket, 1,000 new pages: longest live delay (ms)        270              240        1.2 (1.013–1.3)
 ========================================================  ====  ===============  =====================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end browser_streams
 
@@ -236,7 +239,7 @@ Slow broker, longest wait (s)                              12       6.0         
 Slow broker, median wait (s)                              4.9       4.5               18                      1.1 (1.1–1.1)
 ==============================================  =============  ========  ===============  ===============  ================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end broker_faults
 
@@ -251,24 +254,24 @@ Awaited produce, 500 requests/s (s)    0.097      0.41             0.12  0.77 (0
 Produce and flush, 500 requests/s (s)   0.44      0.83             0.41     1.1 (0.76–1.1), tie
 =====================================  =====  ========  ===============  ======================
 
-Measured on 2027-01-05 with kiel 0.20.0.
+Measured on 2027-01-05 with kiel 0.20.0, compiled record codec; confluent-kafka 2.16.2, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.2, orjson 3.13.0, fastavro 1.16.0, pydantic 2.14.4; an earlier Python than kiel requires, named in ``benchmarks/results.json`` (conda-forge, GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
 
 .. end outage_recovery
 
 .. begin shop
 
-=========================================  ====  ========  ======================
-\                                          kiel  aiokafka                   ratio
-=========================================  ====  ========  ======================
-CPU time per order, 30 orders/s (ms)        6.8       5.4           1.3 (1.2–1.3)
-Order to invoice (p50), 30 orders/s (ms)    9.3       7.6           1.2 (1.2–1.3)
-CPU time per order, 100 orders/s (ms)       6.5       5.4           1.2 (1.2–1.2)
-Order to invoice (p50), 100 orders/s (ms)    14        10           1.4 (1.3–1.5)
-Highest arrival rate (orders/s)             720     1,100  0.63 (0.63–1.000), tie
-Catch-up, 100 orders/s (s)                 0.48      0.36     1.3 (0.69–1.7), tie
-=========================================  ====  ========  ======================
+=========================================  ====  ========  =====================
+\                                          kiel  aiokafka                  ratio
+=========================================  ====  ========  =====================
+CPU time per order, 30 orders/s (ms)        5.3       4.5          1.2 (1.1–1.2)
+Order to invoice (p50), 30 orders/s (ms)    7.4       6.3          1.2 (1.1–1.2)
+CPU time per order, 100 orders/s (ms)       4.1       3.7          1.1 (1.1–1.1)
+Order to invoice (p50), 100 orders/s (ms)   5.5       4.9          1.1 (1.1–1.1)
+CPU time per order at saturation (ms)      0.93      0.91  1.017 (0.71–1.1), tie
+Catch-up, 100 orders/s (s)                 0.37      0.34    1.1 (0.85–1.3), tie
+=========================================  ====  ========  =====================
 
-Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2.
+Measured on 2027-01-09 with kiel 0.21.0.dev0.
 
 .. end shop
 
@@ -281,23 +284,23 @@ Measured on 2027-01-05 with kiel 0.20.0, on AMD EPYC, family 26, model 2.
 - Bulk consuming (records/s): kiel 9,500,000; aiokafka 710,000; confluent (asyncio) 1,400,000; confluent (blocking) 1,100,000; kafka-python 180,000
 - Bulk producing (records/s): kiel 2,400,000; aiokafka 160,000; confluent (blocking) 1,300,000; kafka-python 44,000
 - Backlog with keys and headers, CPU time (µs/record): kiel 2.8; aiokafka 5.6; confluent (asyncio) 3.8; confluent (blocking) 3.4
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 77; aiokafka 180
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 85; aiokafka 190
 - ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 14; aiokafka 120
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 190; aiokafka 260; confluent (asyncio) 290
 
 **kiel ties**
 
-- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 960; aiokafka 820
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 77; confluent (blocking) 62
+- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,000; aiokafka 970
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 85; confluent (blocking) 71
 
 **kiel is slower**
 
-- Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 1,600; aiokafka 1,200; confluent (blocking) 330
-- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 960; confluent (blocking) 210
-- Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 20; aiokafka 9.1; confluent (blocking) 5.8
+- Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 1,800; aiokafka 1,400; confluent (blocking) 350
+- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,000; confluent (blocking) 240
+- Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 20; aiokafka 9.2; confluent (blocking) 5.4
 - ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 13; aiokafka 1.4
 - ``process()``, CPU time (µs/record): kiel 15; aiokafka 10; confluent (asyncio) 9.3; confluent (blocking) 4.3
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 190; confluent (thread) 120; confluent (blocking) 71
-- The shop at 30 orders/s, CPU time (ms/order): kiel 6.8; aiokafka 5.4
+- The shop at 30 orders/s, CPU time (ms/order): kiel 5.3; aiokafka 4.5
 
 .. end summary
