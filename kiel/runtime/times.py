@@ -5,11 +5,7 @@ import numbers
 import time
 
 from kiel.exc import ConfigurationError
-from kiel.runtime import escaping
-from kiel.runtime.log_once import warn_of_mistake
 from kiel.settings import describe
-
-log = escaping.logger(__name__)
 
 
 def is_time(value):
@@ -37,13 +33,13 @@ def milliseconds(value):
 
 
 def _check_unit(number):
-    """Warn about a number that is a date from 1973 on in another unit, and implausible in milliseconds."""
+    """Refuse a number that is a date from 1973 on in another unit, and implausible in milliseconds."""
     if 10 ** 8 <= number < 10 ** 10:
         text = "timestamp %d looks like seconds, but Kafka uses milliseconds; multiply it by 1000, or pass a datetime"
-        warn_of_mistake(log, text, number)
+        raise ConfigurationError(text % number)
     elif 10 ** 14 <= number < 2 ** 62:  # A larger number stands for "never".
         text = "timestamp %d looks like microseconds or nanoseconds; convert it to milliseconds, or pass a datetime"
-        warn_of_mistake(log, text, number)
+        raise ConfigurationError(text % number)
 
 
 def is_epoch_seconds(number):

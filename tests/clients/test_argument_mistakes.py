@@ -241,9 +241,11 @@ def test_invalid_timestamp_is_refused(given):
         record_timestamp(given)
 
 
-def test_lookup_times_are_checked_but_may_be_extreme(logbook):
-    assert [times.milliseconds(each) for each in (0, 2**63 - 1, NOW)] == [0, 2**63 - 1, NOW]
-    logbook.expect("looks like seconds")
+def test_lookup_times_are_checked_but_may_be_extreme():
+    assert [times.milliseconds(each) for each in (0, 2**63 - 1, NOW * 1000)] == [0, 2**63 - 1, NOW * 1000]
+    for given, unit in (NOW + 0.5, "seconds"), (NOW * 10**6, "microseconds"), (NOW * 10**9, "microseconds"):
+        with pytest.raises(kiel.ConfigurationError, match="looks like " + unit):
+            times.milliseconds(given)
 
 
 def test_produce_many_does_not_mistake_container_for_messages(kiel_cluster):
