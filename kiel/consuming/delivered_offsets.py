@@ -58,6 +58,11 @@ class BatchOwners:
     def __init__(self) -> None:
         self._latest: dict[str, _Request] = {}
 
+    @property
+    def topics(self) -> Collection[str]:
+        """The topics that calls have named since the last call without a topic."""
+        return self._latest.keys()
+
     def note(self, topic: str | None) -> None:
         """The calling code requests a batch of `topic`, or of any topic if that is None."""
         call = current_call()

@@ -27,6 +27,10 @@ class LoopInput:
         return batch if batch is not None and batch.assignment is self._assignment else None
 
     @property
+    def is_in_handler(self) -> bool:
+        return self._own_batch is not None
+
+    @property
     def _consumed_by_handler(self) -> set[str | None]:
         return set() if self._call is None else self._call.topics
 

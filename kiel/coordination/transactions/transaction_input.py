@@ -111,7 +111,7 @@ class TransactionInput:
         covered = self._covered(self._assignment.batches.open)
         if self._topics is None and not is_late:
             try:
-                self._loops.check_unambiguous(self.group_name, covered)
+                self._check_attributed(covered)
             except UsageError:
                 self._assignment.end_cursors()
                 self._assignment.batches.refuse_begin(covered.difference(self._assignment.loops))
@@ -120,21 +120,31 @@ class TransactionInput:
         self._taken = self._assignment.batches.begin_transaction(covered, is_late)
         self._is_late = is_late
         self._rewound = set(self._assignment.batches.uncommitted.rewound)
-        if not is_late:
-            self._warn_if_ambiguous({topic for topic, _ in self._taken.first})
 
-    def _warn_if_ambiguous(self, topics: set[str]) -> None:
-        owners = self._assignment.batches.uncommitted.owners
-        if len(topics) < 2 or self._topics is not None or self._owner is None:
+    def _check_attributed(self, topics: Collection[str]) -> None:
+        """Raise if a batch of `topics` may be the input of this transaction, or of another coroutine's."""
+        self._loops.check_unambiguous(self.group_name, topics)
+        if self._owner is None or self._loops.is_in_handler:
             return
-        covered = self._covered(topics)
-        if len(covered) > 1 and covered & owners.unattributed(self._owner):
-            self._group.log_once.warning(
-                "group %s: a transaction includes batches of %s that different coroutines requested; pass "
-                "transaction(consumer, topics=[...]) to name the topics that it processes (logged once)",
-                self.group_name,
-                ", ".join(sorted(covered)),
+        owners = self._assignment.batches.uncommitted.owners
+        # The owner's own call may have returned no records.
+        candidates = self._covered(list(filter(self._group.is_subscribed, owners.topics)))
+        candidates.difference_update(self._assignment.loops)
+        doubtful = candidates.intersection(topics, owners.unattributed(self._owner))
+        if len(candidates) > 1 and any(map(self._would_acknowledge, doubtful)):
+            raise UsageError(
+                "group %s: cannot tell which batches of %s belong to the transaction, because another coroutine has "
+                "called consume(); pass transaction(consumer, topics=[...])"
+                % (self.group_name, ", ".join(sorted(candidates)))
             )
+
+    def _would_acknowledge(self, topic: str) -> bool:
+        """Whether the topic's batch has records that were taken, but not acknowledged."""
+        batch = self._assignment.batches.open.get(topic)
+        if batch is None or batch.unread is not None or not self._assignment.has_unacked(topic):
+            return False
+        untaken = batch.untaken(remove=False)
+        return not untaken or untaken[0] > batch.finished
 
     def offsets(self) -> dict[TP, int]:
         """Acknowledge the claimed batches and return the acknowledged, uncommitted offsets."""
@@ -159,7 +169,7 @@ class TransactionInput:
         if self._topics is not None:
             return
         try:
-            self._loops.check_unambiguous(self.group_name, self._claimed)
+            self._check_attributed(self._claimed)
         except UsageError:
             # The abort rewinds all of these batches, so no later transaction may commit output for one of them.
             self.seal()

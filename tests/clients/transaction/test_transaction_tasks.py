@@ -106,7 +106,7 @@ async def test_task_per_topic_commits_and_rewinds_only_its_batch(aborted, commit
 
 @pytest.mark.parametrize("mode", ["directly", "helper task", "reader task"])
 @on_asyncio
-async def test_one_transaction_commits_batches_of_several_topics(mode, logbook):
+async def test_one_transaction_commits_batches_of_several_topics(mode):
     async def read(topics):
         for topic in topics:
             assert await consumer.consume(topic, max_records=1) == [0]
@@ -126,11 +126,12 @@ async def test_one_transaction_commits_batches_of_several_topics(mode, logbook):
         else:
             await read("a")
             await (read("b") if mode == "directly" else asyncio.ensure_future(read("b")))
-        async with producer.transaction(consumer):
+        if mode != "directly":
+            with pytest.raises(exc.UsageError, match="cannot tell which batches of a, b"):
+                await producer.transaction(consumer).begin()
+        async with producer.transaction(consumer, topics=None if mode == "directly" else ["a", "b"]):
             pass
         assert committed_offsets(cluster) == [{("a", 0): 1, ("b", 0): 1}]
-        if mode != "directly":
-            logbook.expect("topics=[...]")
         if mode == "reader task":
             queue.task_done()
             await task
@@ -151,4 +152,65 @@ async def test_gen_coroutine_that_ran_a_transaction_keeps_its_batch():
         async with producer.transaction(consumer):
             await consumer.consume("a", max_records=1)
         assert committed_offsets(cluster) == [{("a", 0): 1}]
+        await asyncio.gather(consumer.close(), producer.close())
+
+
+@pytest.mark.parametrize("arrives", ["before begin", "before commit"])
+@pytest.mark.parametrize("has_own_batch", [True, False])
+@on_asyncio
+async def test_transaction_does_not_commit_batch_of_another_gen_coroutine(arrives, has_own_batch, logbook):
+    @gen.coroutine
+    def other_loop():
+        yield started.wait()
+        assert (yield consumer.consume("b", max_records=1)) == [0]
+        received.set()
+        yield refused.wait()
+        assert (yield consumer.consume("b", max_records=1)) == [0]
+
+    async def deliver_other_batch():
+        started.set()
+        await received.wait()
+
+    with scripted_cluster() as cluster:
+        consumer = await two_topic_consumer(cluster)
+        producer = await connected_producer(cluster)
+        started, received, refused = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        other = other_loop()
+        assert await consumer.consume("a", max_records=1) == [0]
+        if not has_own_batch:
+            consumer.give_back("a")
+        if arrives == "before begin":
+            await deliver_other_batch()
+        error = exc.UsageError if arrives == "before begin" else exc.TransactionAbortedError
+        with pytest.raises(error, match="cannot tell which batches of a, b"):
+            async with producer.transaction(consumer):
+                await deliver_other_batch()
+        refused.set()
+        await other
+        assert await consumer.consume("a", max_records=1) == [0]
+        assert committed_offsets(cluster) == []
+        if arrives == "before begin":
+            logbook.expect("a transaction that could not begin")
+        await asyncio.gather(consumer.close(), producer.close())
+
+
+@on_asyncio
+async def test_untaken_records_of_a_finished_task_do_not_block_a_transaction():
+    async def copy_first(topic):
+        async with producer.transaction(consumer):
+            batches.append(await consumer.consume(topic))
+            assert next(iter(batches[-1])) == 0
+
+    with scripted_cluster() as cluster:
+        consumer = await two_topic_consumer(cluster)
+        producer = await connected_producer(cluster)
+        batches = []
+        for topic in "ab":
+            await asyncio.ensure_future(copy_first(topic))
+        async with producer.transaction(consumer):
+            pass
+        assert {tp: offset for each in committed_offsets(cluster) for tp, offset in each.items()} == {
+            ("a", 0): 1,
+            ("b", 0): 1,
+        }
         await asyncio.gather(consumer.close(), producer.close())
