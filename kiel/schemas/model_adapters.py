@@ -13,7 +13,7 @@ lazy import msgspec
 
 from kiel import settings
 from kiel.exc import ConfigurationError
-from kiel.schemas.model_hints import Hint, is_model_class, is_typed_dict, types_in
+from kiel.schemas.model_hints import Hint, check_alias_order, is_model_class, is_typed_dict, types_in
 from kiel.schemas.model_introspection import serialized
 from kiel.schemas.pydantic_adapter import PydanticAdapter
 
@@ -112,10 +112,11 @@ class ModelAdapter:
     def _use_msgspec(self) -> None:
         try:
             self.from_json = msgspec.json.Decoder(self._type).decode
+            check_alias_order(self._type)
         except TypeError, RecursionError:
             if any(issubclass(each, msgspec.Struct) for each in self.classes):
                 raise
-            # msgspec supports neither recursive aliases nor unions of dataclasses or TypedDicts.
+            # msgspec supports neither recursive or reordering aliases nor unions of dataclasses or TypedDicts.
             return self._use_pydantic()
         self.from_plain = lambda value: msgspec.convert(value, self._type, str_keys=True)
         self.to_json = msgspec.json.Encoder().encode

@@ -162,16 +162,15 @@ def _members(annotation: Any, enclosing: tuple[Any, ...] = ()) -> Iterator[Any]:
         yield from _members(each, (*enclosing, annotation))
 
 
-def types_in(model: Any) -> list[Any]:
-    """Return every class that a value of the model can contain, at any depth."""
-    found: dict[type, None] = {}
+def _annotations_in(model: Any) -> list[Any]:
+    """Return the model and every annotation in it, at any depth."""
+    found: list[Any] = []
     # An annotation need not be hashable.
     visited: list[Any] = []
 
     def visit(annotation: Any) -> None:
         kind = class_of(annotation)
-        if isinstance(kind, type):
-            found[kind] = None
+        found.append(annotation)
         if _has_fields(kind) or _is_alias(kind):
             if annotation in visited:
                 return
@@ -181,7 +180,28 @@ def types_in(model: Any) -> list[Any]:
             visit(each)
 
     visit(model)
-    return list(found)
+    return found
+
+
+def types_in(model: Any) -> list[Any]:
+    """Return every class that a value of the model can contain, at any depth."""
+    return list(dict.fromkeys(each for each in map(class_of, _annotations_in(model)) if isinstance(each, type)))
+
+
+def check_alias_order(model: Any) -> None:
+    """Raise TypeError for an alias that msgspec misreads: it assigns the arguments in the order of their first use."""
+    for annotation in _annotations_in(model):
+        alias = class_of(annotation)
+        if _is_alias(alias):
+            value = _alias_value(alias)
+            used = getattr(value, "__parameters__", ())
+            by_use = dict(zip(used, typing.get_args(annotation)))
+            if _substituted(value, by_use) != _substituted(value, _arguments(annotation)):
+                names = ", ".join(each.__name__ for each in used)
+                raise TypeError(
+                    f"msgspec would swap the type arguments of {annotation}; "
+                    f"declare the parameters of {alias.__name__} as [{names}], and pass its arguments in that order"
+                )
 
 
 def _named(options: Sequence[Any], name: str) -> list[Any]:

@@ -110,10 +110,24 @@ def test_decimal_in_a_class_that_is_defined_later_keeps_its_digits():
     assert Json(Invoice)(b'{"line": {"amount": %s}}' % str(AMOUNT).encode()).line.amount == AMOUNT
 
 
-def test_alias_arguments_are_matched_by_position():
-    type Reversed[A, B] = B | list[A]
-    model = base_model("Line", amount=Reversed[float, Decimal])
+type Reversed[A, B] = B | list[A]
+
+
+@pytest.mark.parametrize("define", [dataclass, base_model])
+def test_alias_arguments_are_matched_by_position(define):
+    model = define("Line", amount=Reversed[float, Decimal])
     assert Json(model)(b'{"amount": %s}' % str(AMOUNT).encode()).amount == AMOUNT
+
+
+def test_struct_is_refused_if_msgspec_would_swap_alias_arguments():
+    with pytest.raises(kiel.ConfigurationError, match=r"declare the parameters of Reversed as \[B, A\]"):
+        Json(struct("Line", amounts=list[Reversed[float, Decimal]]))
+
+
+def test_struct_is_accepted_if_the_order_of_alias_arguments_does_not_matter():
+    type Either[A, B] = B | A
+    model = struct("Line", id=Either[int, str], amount=Reversed[Decimal, Decimal])
+    assert Json(model)(b'{"id": 1, "amount": %s}' % str(AMOUNT).encode()) == model(1, AMOUNT)
 
 
 def test_float_beside_a_decimal_stays_a_float():
