@@ -30,9 +30,9 @@ def partitions(topic, given):
 
 
 def metadata(given):
-    """The text that is kept along with offsets: none where it is longer than any request can carry."""
-    settings.text("metadata", given, longest=None)
-    return given if settings.size(given) <= settings.LONGEST_TEXT else u""
+    """Return the application's commit metadata. Raise ConfigurationError if no request can carry it."""
+    settings.text("metadata", given)
+    return given
 
 
 def _pairs(name, given):

@@ -177,7 +177,21 @@ def test_a_commit_that_is_asked_for_and_refused(cluster, writer):
     error = yield failure(consumer.commit_offsets())
     assert isinstance(error, AuthorizationError)
     cluster.push_errors("offset_commit", ["OFFSET_METADATA_TOO_LARGE"])
-    yield consumer.commit_offsets(metadata="so long")
+    yield consumer.commit_offsets()
+    assert (yield consumer.committed("events")) == {0: 1, 1: 0}
+    yield consumer.close()
+
+
+@on_loop()
+def test_commit_fails_instead_of_dropping_the_application_metadata(cluster, writer):
+    writer.write("events", [1])
+    consumer = yield member_of(cluster, "group", ["events"], autocommit=False, **SHORT)
+    yield handled(consumer, "events", 1)
+    consumer.acknowledge()
+    error = yield failure(consumer.commit_offsets(metadata="x" * 5000))
+    assert error.name == "OFFSET_METADATA_TOO_LARGE"
+    assert (yield consumer.committed("events"))[0] is None
+    yield consumer.commit_offsets(metadata="short")
     assert (yield consumer.committed("events")) == {0: 1, 1: 0}
     yield consumer.close()
 

@@ -64,13 +64,13 @@ def test_commits_of_what_can_not_be_an_offset():
 
 @pytest.mark.parametrize("versions", [{}, KAFKA_2_0])
 @on_loop()
-def test_metadata_that_no_request_can_carry_is_left_out(versions):
+def test_metadata_that_no_request_can_carry_is_refused(versions):
     with scripted_group(brokers=1, **({"versions": versions} if versions else {})) as cluster:
         consumer = yield member_of(cluster, autocommit=False)
         yield until(lambda: consumer.allocation == {"t": [0, 1]})
-        yield consumer.commit_offsets({"t": {0: 1}}, u"\xe4" * 20000)
-        assert cluster.group("g").offsets == {("t", 0): (1, u"")}
-        assert len(cluster.seen("offset_commit")) == 1
+        error = yield refusal(consumer, consumer.commit_offsets({"t": {0: 1}}, u"\xe4" * 20000))
+        assert isinstance(error, ConfigurationError) and "metadata" in str(error)
+        assert cluster.seen("offset_commit") == []
         yield consumer.close()
 
 

@@ -111,7 +111,10 @@ def test_commit_offsets(kafka, logbook):
     assert (yield consumer.committed("m-commit")) == {0: 0, 1: 0}
     yield consumer.commit_offsets()
     assert (yield consumer.committed("m-commit")) == {0: 5, 1: 5}
-    yield consumer.commit_offsets({"m-commit": {1: 2}}, metadata="x" * 5000)
+    error = yield failure(consumer.commit_offsets({"m-commit": {1: 2}}, metadata="x" * 5000))
+    assert error.name == "OFFSET_METADATA_TOO_LARGE"
+    assert (yield consumer.committed("m-commit", [1])) == {1: 5}
+    yield consumer.commit_offsets({"m-commit": {1: 2}})
     assert (yield consumer.committed("m-commit", [1])) == {1: 2}
     error = yield failure(consumer.commit_offsets({"m-commit": {7: 2}}))
     assert isinstance(error, UsageError) and "m-commit[7]" in str(error)

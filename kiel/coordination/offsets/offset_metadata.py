@@ -74,9 +74,12 @@ class OffsetMetadata:
         return {tp: each._replace(metadata=texts[tp]) for tp, each in commits.items()}
 
     def fallback(self, committed: Committed, error: Exception | None) -> Committed | None:
-        """Return the commit without the part that `error` refuses, or None if that would not help."""
+        """Return the commit without the part that `error` refuses, or None if that would not help.
+
+        The application's own metadata is never removed, because it may be state that belongs to the offset.
+        """
         code = getattr(error, "code", None)
-        if code == _TOO_LARGE:
+        if code == _TOO_LARGE and not (self.is_custom and commit_tags.is_custom(committed.metadata)):
             self._note_refused(len(committed.metadata))
             return committed._replace(metadata="") if committed.metadata else None
         if code in _OTHER_EPOCH and committed.leader_epoch != UNKNOWN:
