@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import math
 import sys
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Callable, Collection, Coroutine
 from typing import Any
 
 from kiel.exc import KielError
@@ -256,9 +256,10 @@ class ShareGroupRunner(BaseRunner):
         self._tracker.abandon(self._tracker.unfinished())
 
 
-async def _despite_cancellation(work: Awaitable[None]) -> None:
+async def _despite_cancellation(work: Coroutine[Any, Any, None]) -> None:
     """Await `work`, which has its own deadline. A cancellation meanwhile is raised afterwards."""
-    task = asyncio.ensure_future(work)
+    # The handlers must be ended in this event-loop iteration, or a cancellation of all tasks counts as their failure.
+    task = asyncio.create_task(work, eager_start=True)
     cancellation = None
     while not task.done():
         try:

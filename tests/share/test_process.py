@@ -70,6 +70,22 @@ async def test_failed_record_is_dead_lettered_then_accepted(queue, logbook):
     logbook.expect("bad job")
 
 
+@scenario()
+async def test_program_exit_is_not_a_handler_failure(queue):
+    """``asyncio.run()`` ends by cancelling all tasks in any order. Here the handler's is first."""
+    await queue.put([60])
+    consumer = await queue.consumer()
+    started = Sleeper()
+    earlier = asyncio.all_tasks()
+    processing = consumer.process(started, max_attempts=1, on_failure="skip")
+    await until(lambda: started)
+    for task in sorted(asyncio.all_tasks() - earlier, key=lambda each: queue.group not in each.get_name()):
+        task.cancel()
+    await asyncio.wait([processing])
+    await consumer.close()
+    assert outcomes(consumer) == {"released": 1}
+
+
 @pytest.mark.parametrize("on_failure", ["skip", lambda record, error: None])
 @scenario()
 async def test_skipped_record_is_rejected(queue, on_failure, logbook):
