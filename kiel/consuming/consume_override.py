@@ -16,10 +16,12 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from tornado import gen
-lazy from tornado.concurrent import Future
+from tornado.concurrent import Future, future_add_done_callback
 
+from kiel.consuming.batch_list import Batch
 from kiel.exc import UsageError
 from kiel.runtime import callback_errors, escaping, futures
+from kiel.runtime.handover import Handover
 lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.consume_call import CallArguments
 lazy from kiel.consuming.consumer_interface import Consumer
@@ -83,7 +85,8 @@ class ConsumeOverride:
             outer = self._current()
             if outer is not None and outer.is_empty:
                 return invoke()
-            return _run(_Call(self, name, invoke))
+            result = _run(_Call(self, name, invoke))
+            return _as_handover(result) if type(result) is Future else result
 
         async def call_natively(*arguments: Any, **options: Any) -> Any:
             return await call(*arguments, **options)
@@ -192,6 +195,22 @@ def _run(call: _Call) -> Any:
     with _running.set(call):
         result = call.invoke()
     return _await(call, result) if inspect.iscoroutine(result) else result
+
+
+def _as_handover(running: Future[Any]) -> Handover:
+    """Let the caller of a ``gen.coroutine`` override receive the batch by reading the result, as without an override.
+
+    Otherwise a list that only compiled code sees would be delivered forever.
+    """
+    handover = Handover()
+    handover.on_cancel = running.cancel
+
+    def with_offer(result: Any) -> Any:
+        handover.offer = result.offer if isinstance(result, Batch) else None
+        return result
+
+    future_add_done_callback(running, lambda ended: futures.pass_on(ended, handover, with_offer))
+    return handover
 
 
 async def _await(call: _Call, coroutine: Awaitable[Any]) -> Any:

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import itertools
 
+import msgspec
 import pytest
 from tornado import gen
 
@@ -89,6 +90,30 @@ async def test_last_batch_of_an_idle_topic_is_committed(cluster, kind):
         assert await committed(cluster) == 10
 
 
+@async_test
+async def test_batch_that_only_compiled_code_sees_is_not_repeated(cluster):
+    @gen.coroutine
+    def encode_batches():
+        first = msgspec.json.encode((yield consumer.consume("t", max_records=2)))
+        return first, msgspec.json.encode((yield consumer.consume("t", max_records=2)))
+
+    async with await own_consumer(cluster) as consumer:
+        for expected in b"[0,1]", b"[2,3]":
+            assert msgspec.json.encode(await consumer.consume("t", max_records=2)) == expected
+        assert await encode_batches() == (b"[4,5]", b"[6,7]")
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+@async_test
+async def test_batch_whose_result_nobody_reads_is_redelivered(cluster, is_cancelled):
+    async with await own_consumer(cluster) as consumer:
+        call = consumer.consume("t")
+        if is_cancelled:
+            call.cancel()
+        await asyncio.sleep(1)
+        assert await consumer.consume("t") == list(range(10))
+
+
 @both_styles
 @async_test
 async def test_offsets_outside_the_override_include_the_batch(cluster, kind):
@@ -108,7 +133,8 @@ async def test_offsets_outside_the_override_include_the_batch(cluster, kind):
 @async_test
 async def test_commit_passes_no_record_that_is_redelivered(cluster, taken, commits_outside):
     async with await own_consumer(cluster) as consumer:
-        batch = await consumer.consume("t")
+        # Only the shield reads the call's result, so an unused list is not received.
+        batch = await asyncio.shield(consumer.consume("t"))
         if taken:
             assert list(itertools.islice(batch, taken)) == [0, 1, 2]
         if commits_outside:
