@@ -57,6 +57,7 @@ class BatchOwners:
 
     def __init__(self) -> None:
         self._latest: dict[str, _Request] = {}
+        self.has_concurrent_calls = False  # a call has ever started while another was pending
 
     @property
     def topics(self) -> Collection[str]:

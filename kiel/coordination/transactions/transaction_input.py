@@ -46,6 +46,7 @@ class TransactionInput:
         self._topics: Collection[str] | None = None
         self._is_late: bool = False
         self._rewound: set[str] = set()
+        self._unacked_at_begin: set[str] = set()  # the topics whose batches begin() has accepted as input
         # The topics whose batches the transaction has claimed; no more are added once it is sealed
         self._claimed: set[str] = set()
         self._is_sealed = False
@@ -116,6 +117,7 @@ class TransactionInput:
                 self._assignment.end_cursors()
                 self._assignment.batches.refuse_begin(covered.difference(self._assignment.loops))
                 raise
+            self._unacked_at_begin = set(filter(self._assignment.has_unacked, covered))
         self._loops.acknowledge_finished(covered)
         self._taken = self._assignment.batches.begin_transaction(covered, is_late)
         self._is_late = is_late
@@ -130,8 +132,14 @@ class TransactionInput:
         # The owner's own call may have returned no records.
         candidates = self._covered(list(filter(self._group.is_subscribed, owners.topics)))
         candidates.difference_update(self._assignment.loops)
-        doubtful = candidates.intersection(topics, owners.unattributed(self._owner))
-        if len(candidates) > 1 and any(map(self._would_acknowledge, doubtful)):
+        doubtful = candidates.intersection(owners.unattributed(self._owner))
+        # A revoked or rewound batch fails only one transaction, which must be that of the coroutine that holds it.
+        revoked = doubtful.intersection(topic for topic, _ in self._assignment.batches.revoked)
+        if not owners.has_concurrent_calls:
+            # One coroutine may be reading the topics in turn, so only those with a batch compete.
+            candidates = revoked.union(filter(self._assignment.has_unacked, candidates))
+            doubtful -= self._unacked_at_begin
+        if len(candidates) > 1 and (revoked or any(map(self._would_acknowledge, doubtful.intersection(topics)))):
             raise UsageError(
                 "group %s: cannot tell which batches of %s belong to the transaction, because another coroutine has "
                 "called consume(); pass transaction(consumer, topics=[...])"

@@ -155,6 +155,16 @@ async def test_gen_coroutine_that_ran_a_transaction_keeps_its_batch():
         await asyncio.gather(consumer.close(), producer.close())
 
 
+async def consume_concurrently(consumer):
+    """Make overlapping calls, as one loop per topic does, and keep no batch."""
+    consumer.pause("a")
+    idle = consumer.consume("a")
+    await consumer.consume("b", max_records=1)
+    consumer.give_back("b")
+    assert await idle == []
+    consumer.resume("a")
+
+
 @pytest.mark.parametrize("arrives", ["before begin", "before commit"])
 @pytest.mark.parametrize("has_own_batch", [True, False])
 @on_asyncio
@@ -176,9 +186,10 @@ async def test_transaction_does_not_commit_batch_of_another_gen_coroutine(arrive
         producer = await connected_producer(cluster)
         started, received, refused = asyncio.Event(), asyncio.Event(), asyncio.Event()
         other = other_loop()
-        assert await consumer.consume("a", max_records=1) == [0]
-        if not has_own_batch:
-            consumer.give_back("a")
+        if has_own_batch:
+            assert await consumer.consume("a", max_records=1) == [0]
+        else:
+            await consume_concurrently(consumer)
         if arrives == "before begin":
             await deliver_other_batch()
         error = exc.UsageError if arrives == "before begin" else exc.TransactionAbortedError
@@ -213,4 +224,59 @@ async def test_untaken_records_of_a_finished_task_do_not_block_a_transaction():
             ("a", 0): 1,
             ("b", 0): 1,
         }
+        await asyncio.gather(consumer.close(), producer.close())
+
+
+@gen.coroutine
+def consume_in_helper(consumer, topic):
+    return (yield consumer.consume(topic, max_records=1))
+
+
+@on_asyncio
+async def test_helper_may_read_topics_in_turn():
+    with scripted_cluster() as cluster:
+        consumer = await two_topic_consumer(cluster)
+        producer = await connected_producer(cluster)
+        for topic in "ab":
+            assert await consume_in_helper(consumer, topic) == [0]
+            async with producer.transaction(consumer):
+                pass
+        assert committed_offsets(cluster)[-1]["b", 0] == 1
+        await asyncio.gather(consumer.close(), producer.close())
+
+
+@on_asyncio
+async def test_helper_may_read_a_second_topic_between_transactions():
+    with scripted_cluster() as cluster:
+        consumer = await two_topic_consumer(cluster)
+        producer = await connected_producer(cluster)
+        assert await consume_in_helper(consumer, "b") == [0]
+        async with producer.transaction(consumer):
+            assert await consumer.consume("a", max_records=1) == [0]
+        assert committed_offsets(cluster) == [{("a", 0): 1, ("b", 0): 1}]
+        await asyncio.gather(consumer.close(), producer.close())
+
+
+@on_asyncio
+async def test_batch_that_a_refused_commit_rewound_fails_its_own_transaction():
+    @gen.coroutine
+    def other_loop():
+        yield begun.wait()
+        assert (yield consumer.consume("b", max_records=1)) == [0]
+
+    with scripted_cluster() as cluster:
+        consumer = await two_topic_consumer(cluster)
+        producer = await connected_producer(cluster)
+        begun = asyncio.Event()
+        other = other_loop()
+        await consume_concurrently(consumer)
+        with pytest.raises(exc.TransactionAbortedError, match="cannot tell"):
+            async with producer.transaction(consumer):
+                begun.set()
+                await other
+        with pytest.raises(exc.UsageError, match="cannot tell"):
+            await producer.transaction(consumer).begin()
+        with pytest.raises(exc.TransactionAbortedError, match="batch of b was rewound"):
+            async with producer.transaction(consumer, topics=["b"]):
+                pass
         await asyncio.gather(consumer.close(), producer.close())
