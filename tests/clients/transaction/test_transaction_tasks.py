@@ -280,3 +280,22 @@ async def test_batch_that_a_refused_commit_rewound_fails_its_own_transaction():
             async with producer.transaction(consumer, topics=["b"]):
                 pass
         await asyncio.gather(consumer.close(), producer.close())
+
+
+@on_asyncio
+async def test_empty_transaction_after_a_refusal_does_not_commit_the_other_batch(logbook):
+    with scripted_cluster() as cluster:
+        consumer = await two_topic_consumer(cluster)
+        producer = await connected_producer(cluster)
+        assert await consume_in_helper(consumer, "b") == [0]
+        assert await consumer.consume("a", max_records=1) == [0]
+        with pytest.raises(exc.UsageError, match="cannot tell"):
+            await producer.transaction(consumer).begin()
+        consumer.pause("a")
+        assert await consumer.consume("a") == []
+        with pytest.raises(exc.UsageError, match="cannot tell"):
+            await producer.transaction(consumer).begin()
+        assert await consume_in_helper(consumer, "b") == [0]
+        await asyncio.gather(consumer.close(), producer.close())
+    logbook.expect("redelivering the batch of a")
+    logbook.expect("redelivering the batch of b")
