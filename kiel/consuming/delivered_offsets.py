@@ -57,8 +57,8 @@ class BatchOwners:
 
     def __init__(self) -> None:
         self._latest: dict[str, _Request] = {}
-        self.has_concurrent_calls = False  # a call has ever started while another was pending
-        self.was_ambiguous = False  # a transaction has ever been refused because it could not attribute a batch
+        # Calls have ever overlapped, or a transaction has been refused because it could not attribute a batch.
+        self.has_several_readers = False
 
     @property
     def topics(self) -> Collection[str]:

@@ -135,13 +135,13 @@ class TransactionInput:
         doubtful = candidates.intersection(owners.unattributed(self._owner))
         # A revoked or rewound batch fails only one transaction, which must be that of the coroutine that holds it.
         revoked = doubtful.intersection(topic for topic, _ in self._assignment.batches.revoked)
-        if not (owners.has_concurrent_calls or owners.was_ambiguous):
+        if not owners.has_several_readers:
             # One coroutine may be reading the topics in turn, so only those with a batch compete.
             candidates = revoked.union(filter(self._assignment.has_unacked, candidates))
             doubtful -= self._unacked_at_begin
         if len(candidates) > 1 and (revoked or any(map(self._would_acknowledge, doubtful.intersection(topics)))):
             # The refused coroutine's next call may return no records, and leave only the other one's batch.
-            owners.was_ambiguous = True
+            owners.has_several_readers = True
             raise UsageError(
                 "group %s: cannot tell which batches of %s belong to the transaction, because another coroutine has "
                 "called consume(); pass transaction(consumer, topics=[...])"
