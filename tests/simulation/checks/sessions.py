@@ -6,6 +6,7 @@ from tests.simulation.history import APPLIED, CLOSING, FAULT, FROZEN, REMOVED, V
 
 # Kinds of Condition, whose subject is a process
 UNCONFIRMED = "unconfirmed ZooKeeper session"  # ZooKeeper has not responded for the session timeout.
+DISCONNECTED = "disconnected from ZooKeeper"  # briefly; the session survives
 SILENT = "silent coordinator"  # The coordinator may have expired the session, as far as the member can know.
 JOINED = "joined its group"
 LEFT = "left its group"
@@ -90,6 +91,8 @@ def member_leaves_its_group(history):
     """It does so when it closes or stops polling, so that its partitions do not wait for its session to expire.
 
     Manual: "A member with a group_instance_id does not leave".
+    Manual: "those of a member that is killed, or that closes while disconnected, are released when its session
+    expires".
     """
     for each in _conditions(history, CLOSING, ABSENT):
         process = each.subject
@@ -103,6 +106,7 @@ def member_leaves_its_group(history):
             is_judged = is_judged and process not in history.subjects(CLOSING, last.start, deadline)
         else:
             is_judged = is_undisturbed(history, process, last.start, deadline)
+            is_judged = is_judged and process not in history.subjects(DISCONNECTED, each.start, deadline)
         if is_judged:
             yield APPLIED
             if _last_change(history, process, deadline).kind == JOINED:

@@ -376,7 +376,7 @@ class Member(PollLoops):
     async def _before_revocation(self, consumer, revoked):
         self._announcements.revoked(revoked)
         for tp in sorted(revoked) if not consumer.closing else ():
-            self.note(events.REVOKED, tp, since=self.busy_since)
+            self.note(events.REVOKED, tp, since=self.handler_since.get(tp[0], self.busy_since))
         await asyncio.sleep(self.random.choice([0, 0.05]))
         await self._linger_in_callback()
         if self._way == AUTOMATIC and not consumer.closing:

@@ -17,7 +17,7 @@ from kiel.clients import consumer as consumer_module
 from kiel.testing.state.errors import InjectedError, codes
 from tests.simulation import consumer_events as events
 from tests.simulation import situations
-from tests.simulation.checks.sessions import JOINED, LEFT, UNCONFIRMED
+from tests.simulation.checks.sessions import DISCONNECTED, JOINED, LEFT, UNCONFIRMED
 from tests.simulation.checks.znodes import RESTORED, SESSION_REVIVED, ZNODE_DELETED, Deletion
 from tests.simulation.faults import moments
 from tests.simulation.faults.scope import overridden, registered
@@ -368,14 +368,15 @@ class ZooKeeperFaults:
                 await world.sleep(seconds)
 
     async def _reset(self, client):
-        """A short disconnection changes nothing, so no check exempts it unless the link is slow too.
+        """A short disconnection changes nothing, except for a close() during it, unless the link is slow too.
 
         Manual: "On a slow link, confirmations take longer, so even a brief disconnection can stall the member".
         """
         history = self._world.history
         history.log("fault", f"{client.process.name} loses its ZooKeeper connection")
+        now = self._world.now()
+        history.conditions.append(Condition(DISCONNECTED, client.process.name, now, now + RECONNECT_SECONDS))
         if client.extra_latency:
-            now = self._world.now()
             history.conditions.append(Condition(DISTURBED, client.process.name, now, now + RECONNECT_SECONDS))
         client.reset()
 
