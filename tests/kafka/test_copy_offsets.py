@@ -184,6 +184,7 @@ def test_moved_group_gets_no_warning_about_its_znodes_after_recreation(
                 if is_running:
                     await member.connect()
                     await until(lambda: member.consume(topic))
+                    member.acknowledge(topic)
                 await client.delete_topics(topic)
                 await until(lambda: client.committed(shell.group), accept=lambda offsets: not offsets)
                 if is_running:

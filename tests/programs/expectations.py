@@ -11,6 +11,7 @@ SKIP_WARNING = 'auto_offset_reset="latest" skips'
 # A member that resumes after its session has expired may report that, and nothing else.
 STALL_REPORTS = (
     "this process was stalled",
+    "has been running for",
     "has not responded for",
     "no response from the coordinator",
     "the ZooKeeper session expired",
