@@ -51,6 +51,12 @@ def broker(request, running_zookeeper):
         yield server
 
 
+def watched(sent):
+    """Read the outcome in a callback, so that flush() and close() do not raise its error."""
+    sent.add_done_callback(lambda done: done.exception())
+    return sent
+
+
 @pytest.mark.parametrize("compression", [None, "gzip"])
 @on_loop(timeout=120)
 def test_invalid_record_fails_alone(broker, logbook, compression):
@@ -64,7 +70,7 @@ def test_invalid_record_fails_alone(broker, logbook, compression):
         flushes = []
         for number in range(20):
             arguments = invalid if number == 7 else {"key": b"key"}
-            sent.append(producer.produce(topic, number, **arguments))
+            sent.append(watched(producer.produce(topic, number, **arguments)))
             flushes.append(producer.flush())
         yield flushes
         assert error in str(sent.pop(7).exception())
@@ -81,7 +87,7 @@ def test_empty_key_fails_alone_and_only_on_kafka_0_9_without_compression(broker,
     for compression in None, "gzip":
         producer = Producer(broker.bootstrap, compression=compression)
         yield producer.connect()
-        sent = [producer.produce("key", "value", key=key) for key in (b"key", b"", b"key")]
+        sent = [watched(producer.produce("key", "value", key=key)) for key in (b"key", b"", b"key")]
         yield producer.close()
         is_rejected = broker.version == "0.9.0.1" and compression is None
         assert [bool(each.exception()) for each in sent] == [False, is_rejected, False]
