@@ -86,26 +86,26 @@ Measured on 2027-01-09 with kiel 0.21.0.
 
 .. begin bulk
 
-===============================================  =========  ===========  ========  ===================  ====================  ============  ======================
-\                                                     kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python                   ratio
-===============================================  =========  ===========  ========  ===================  ====================  ============  ======================
-Consume                                          2,100,000      400,000   430,000              520,000               690,000        90,000           3.0 (1.8–3.5)
-Consume 1 KiB values                               300,000                                                           440,000                  0.68 (0.57–1.2), tie
-Consume batches of one                           1,900,000       75,000   190,000                                    570,000                         3.2 (1.9–5.7)
-Consume transactions of one                      1,300,000                                                           340,000                         3.9 (2.4–4.6)
-Consume JSON, kiel's default against json.loads    450,000                120,000                                    190,000                         2.4 (2.1–3.2)
-Consume JSON, all clients with msgspec             570,000                230,000                                    750,000                0.76 (0.70–1.035), tie
-Consume gzip                                     1,500,000                                                           770,000                         1.9 (1.7–2.4)
-Consume snappy                                   2,300,000                                                           680,000                         3.3 (2.8–3.9)
-Consume lz4                                      2,300,000                                                           990,000                         2.3 (1.7–3.0)
-Consume zstd                                     2,200,000                                                           810,000                         2.7 (2.1–4.0)
-Consume over TLS                                 1,400,000                                                           810,000                   1.7 (0.83–2.5), tie
-Consume over a 20 ms link                        1,100,000                                                           780,000                         1.4 (1.3–1.5)
-Produce                                            900,000      360,000    68,000                                    580,000        27,000           1.5 (1.1–2.1)
-Produce over TLS                                   740,000                                                           480,000                         1.5 (1.1–2.1)
-Produce 1 kB values over a 20 ms link               90,000                 30,000                                     32,000                         2.8 (2.4–3.3)
-Produce transactions of 10,000                     380,000                                                           240,000                         1.6 (1.3–1.9)
-===============================================  =========  ===========  ========  ===================  ====================  ============  ======================
+===============================================  =========  ===========  ========  ===================  ====================  ============  ===================
+\                                                     kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python                ratio
+===============================================  =========  ===========  ========  ===================  ====================  ============  ===================
+Consume                                          2,100,000      380,000   390,000              550,000               610,000        90,000        3.4 (1.7–3.8)
+Consume 1 KiB values                               520,000                                                           420,000                1.2 (0.50–2.3), tie
+Consume batches of one                           2,200,000       65,000   180,000                                    570,000                3.9 (0.95–4.4), tie
+Consume transactions of one                      1,700,000                                                           360,000                      4.6 (1.3–5.4)
+Consume JSON, kiel's default against json.loads    620,000                110,000                                    130,000                      4.6 (3.8–5.0)
+Consume JSON, all clients with msgspec             680,000                230,000                                    460,000                      1.5 (1.3–2.0)
+Consume gzip                                     1,700,000                                                           540,000                      3.0 (2.4–3.6)
+Consume snappy                                   3,100,000                                                           620,000                      5.0 (2.2–5.3)
+Consume lz4                                      2,900,000                                                           660,000                      4.5 (2.5–6.9)
+Consume zstd                                     2,300,000                                                           580,000                      4.0 (3.5–4.7)
+Consume over TLS                                 1,000,000                                                           620,000                      1.6 (1.4–2.7)
+Consume over a 20 ms link                          750,000                                                           630,000                      1.2 (1.1–1.7)
+Produce                                            910,000      330,000    50,000                                    470,000        23,000        1.9 (1.4–2.4)
+Produce over TLS                                   640,000                                                           430,000                      1.5 (1.2–2.4)
+Produce 1 kB values over a 20 ms link               74,000                 28,000                                     30,000                      2.5 (2.1–2.9)
+Produce transactions of 10,000                     390,000                                                           240,000                      1.6 (1.2–1.9)
+===============================================  =========  ===========  ========  ===================  ====================  ============  ===================
 
 Measured on 2027-01-09 with kiel 0.21.0.
 
@@ -113,13 +113,13 @@ Measured on 2027-01-09 with kiel 0.21.0.
 
 .. begin latency
 
-=============================================  ====  ========  ===================  ==================  ====================  ================
-\                                              kiel  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)             ratio
-=============================================  ====  ========  ===================  ==================  ====================  ================
-Produce and await one at a time (p50)          0.36      0.46                 0.47                0.33                  0.21     1.7 (1.4–2.4)
-Produce and consume 200 records/s (p50)         3.4       2.7                  2.7                                               1.2 (1.1–1.6)
-Produce 500 records/s over a 20 ms link (p50)    27        35                                                             34  0.79 (0.76–0.90)
-=============================================  ====  ========  ===================  ==================  ====================  ================
+=============================================  ====  ========  ===================  ==================  ====================  =================
+\                                              kiel  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)              ratio
+=============================================  ====  ========  ===================  ==================  ====================  =================
+Produce and await one at a time (p50)          0.36      0.46                 0.47                0.33                  0.21      1.7 (1.4–2.4)
+Produce and consume 200 records/s (p50)         1.5       1.7                  1.4                                            1.043 (1.043–2.4)
+Produce 500 records/s over a 20 ms link (p50)    26        34                                                             35   0.77 (0.74–0.79)
+=============================================  ====  ========  ===================  ==================  ====================  =================
 
 Measured on 2027-01-09 with kiel 0.21.0.
 
@@ -140,13 +140,13 @@ Measured on 2027-01-09 with kiel 0.21.0.
 
 .. begin resources
 
-============================  ====  ===========  ========  ===================  ====================  ============  =====================
-\                             kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python                  ratio
-============================  ====  ===========  ========  ===================  ====================  ============  =====================
-Import the client (ms)         420                    180                                         23                           19 (14–20)
-Consume (peak MiB)              55           67        54                   93                    90            71  1.006 (0.90–1.1), tie
-Idle group member (CPU ms/s)   4.6                    6.3                  2.8                                              1.7 (1.6–1.8)
-============================  ====  ===========  ========  ===================  ====================  ============  =====================
+============================  ====  ===========  ========  ===================  ====================  ============  ====================
+\                             kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python                 ratio
+============================  ====  ===========  ========  ===================  ====================  ============  ====================
+Import the client (ms)         300                    150                                         18                          17 (16–21)
+Consume (peak MiB)              53           67        55                   92                    88            71  0.96 (0.92–1.1), tie
+Idle group member (CPU ms/s)   2.9                    4.0                  1.7                                             1.7 (1.4–1.8)
+============================  ====  ===========  ========  ===================  ====================  ============  ====================
 
 Measured on 2027-01-09 with kiel 0.21.0.
 
@@ -157,12 +157,12 @@ Measured on 2027-01-09 with kiel 0.21.0.
 ===============================================  ===============================
 \                                                                           kiel
 ===============================================  ===============================
-1,000 handlers of 100 ms (records/s)                         8,600 (8,000–9,200)
-1,000 handlers of 100 ms, Zipf keys (records/s)                1,200 (730–1,300)
-Consume 10 partitions (records/s)                1,700,000 (1,500,000–2,300,000)
-Consume 1,000 partitions (records/s)                 980,000 (660,000–1,100,000)
-Produce bursts, unsampled trace (CPU µs/record)                       29 (25–36)
-Produce bursts, sampled trace (CPU µs/record)                      130 (120–180)
+1,000 handlers of 100 ms (records/s)                         9,700 (9,700–9,800)
+1,000 handlers of 100 ms, Zipf keys (records/s)                1,200 (980–1,400)
+Consume 10 partitions (records/s)                2,600,000 (2,300,000–3,100,000)
+Consume 1,000 partitions (records/s)             1,600,000 (1,300,000–1,700,000)
+Produce bursts, unsampled trace (CPU µs/record)                       29 (20–34)
+Produce bursts, sampled trace (CPU µs/record)                       130 (83–130)
 ===============================================  ===============================
 
 Measured on 2027-01-09 with kiel 0.21.0.
@@ -171,14 +171,14 @@ Measured on 2027-01-09 with kiel 0.21.0.
 
 .. begin avro
 
-============================  ====  =====================  ====================
-\                             kiel  confluent serializers                 ratio
-============================  ====  =====================  ====================
-Produce dicts (µs)              58                     63  0.92 (0.91–1.1), tie
-Consume dicts (µs)              33                     49      0.68 (0.50–0.75)
-Produce pydantic models (µs)    84                     79   1.1 (0.92–1.1), tie
-Consume pydantic models (µs)    39                     64      0.61 (0.44–0.83)
-============================  ====  =====================  ====================
+============================  ====  =====================  ===================
+\                             kiel  confluent serializers                ratio
+============================  ====  =====================  ===================
+Produce dicts (µs)              67                     63  1.1 (0.98–1.1), tie
+Consume dicts (µs)              23                     40     0.57 (0.53–0.62)
+Produce pydantic models (µs)    88                     82      1.1 (1.006–1.1)
+Consume pydantic models (µs)    37                     59     0.62 (0.59–0.66)
+============================  ====  =====================  ===================
 
 Measured on 2027-01-09 with kiel 0.21.0.
 
@@ -186,18 +186,18 @@ Measured on 2027-01-09 with kiel 0.21.0.
 
 .. begin share_group
 
-=====================================  =======  ===============  =====  ===================
-\                                         kiel  confluent-kafka  floor                ratio
-=====================================  =======  ===============  =====  ===================
-limit 10: throughput (records/s)         1,200              910               1.3 (1.2–1.7)
-limit 10: CPU time per record (µs)         210               73    120        2.9 (2.3–3.5)
-limit 100: throughput (records/s)       32,000            8,900               3.5 (1.9–5.3)
-limit 100: CPU time per record (µs)         12               10    4.9  1.2 (0.83–2.1), tie
-limit 500: throughput (records/s)      380,000           87,000               4.3 (3.5–5.3)
-limit 500: CPU time per record (µs)        1.3              3.2            0.41 (0.33–0.48)
-limit 2,000: throughput (records/s)    530,000          170,000               3.2 (3.0–5.3)
-limit 2,000: CPU time per record (µs)      1.1              3.2            0.33 (0.21–0.35)
-=====================================  =======  ===============  =====  ===================
+=====================================  =========  ===============  =====  =====================
+\                                           kiel  confluent-kafka  floor                  ratio
+=====================================  =========  ===============  =====  =====================
+limit 10: throughput (records/s)           1,200              810                 1.4 (1.4–2.6)
+limit 10: CPU time per record (µs)            97               53     66          1.8 (1.3–2.2)
+limit 100: throughput (records/s)         85,000           14,000                 6.3 (4.6–7.8)
+limit 100: CPU time per record (µs)          4.7              4.5    3.0  1.039 (0.82–1.2), tie
+limit 500: throughput (records/s)        430,000          120,000                 3.4 (2.9–3.8)
+limit 500: CPU time per record (µs)          1.2              1.8              0.68 (0.59–0.74)
+limit 2,000: throughput (records/s)    1,300,000          300,000                 4.3 (3.3–4.8)
+limit 2,000: CPU time per record (µs)       0.42              1.6              0.25 (0.24–0.31)
+=====================================  =========  ===============  =====  =====================
 
 Measured on 2027-01-09 with kiel 0.21.0.
 
@@ -205,21 +205,22 @@ Measured on 2027-01-09 with kiel 0.21.0.
 
 .. begin browser_streams
 
-========================================================  ====  ===============  ======================
-\                                                         kiel  minimal handler                   ratio
-========================================================  ====  ===============  ======================
-SSE, 1,000 pages: CPU time (µs)                             54               63        0.87 (0.78–0.92)
-SSE, 1,000 pages: p99 delay (ms)                            68               70  0.97 (0.78–1.005), tie
-SSE, 5,000 pages: CPU time (µs)                             53               64        0.83 (0.45–0.90)
-SSE, 5,000 pages: p99 delay (ms)                           290              340        0.83 (0.25–0.94)
-WebSocket, 1,000 pages: CPU time (µs)                       68               87        0.78 (0.57–0.92)
-WebSocket, 5,000 pages: CPU time (µs)                       59              120        0.48 (0.36–0.77)
-WebSocket, 5,000 pages: p99 delay (ms)                     310            1,000        0.30 (0.19–0.83)
-SSE, 1,000 resuming pages: longest live delay (ms)         440              540    0.81 (0.50–2.1), tie
-SSE, 1,000 new pages: longest live delay (ms)              620              580     1.1 (0.86–1.5), tie
-WebSocket, 1,000 resuming pages: longest live delay (ms)   790              910    0.86 (0.54–1.6), tie
-WebSocket, 1,000 new pages: longest live delay (ms)        680              910    0.74 (0.57–2.2), tie
-========================================================  ====  ===============  ======================
+========================================================  ====  ===============  ====================
+\                                                         kiel  minimal handler                 ratio
+========================================================  ====  ===============  ====================
+SSE, 1,000 pages: CPU time (µs)                             41               47      0.87 (0.83–0.93)
+SSE, 1,000 pages: p99 delay (ms)                            58               59  0.98 (0.82–1.2), tie
+SSE, 5,000 pages: CPU time (µs)                             40               49      0.82 (0.64–0.90)
+SSE, 5,000 pages: p99 delay (ms)                           230              270      0.84 (0.42–0.92)
+WebSocket, 1,000 pages: CPU time (µs)                       45               60      0.74 (0.63–0.79)
+WebSocket, 1,000 pages: p99 delay (ms)                      70              100      0.69 (0.46–0.95)
+WebSocket, 5,000 pages: CPU time (µs)                       42               77      0.55 (0.54–0.71)
+WebSocket, 5,000 pages: p99 delay (ms)                     250              590      0.42 (0.42–0.68)
+SSE, 1,000 resuming pages: longest live delay (ms)         410              440  0.94 (0.61–1.5), tie
+SSE, 1,000 new pages: longest live delay (ms)              570              430   1.3 (0.70–1.6), tie
+WebSocket, 1,000 resuming pages: longest live delay (ms)   560              640  0.87 (0.77–1.3), tie
+WebSocket, 1,000 new pages: longest live delay (ms)        540              610  0.89 (0.78–1.4), tie
+========================================================  ====  ===============  ====================
 
 Measured on 2027-01-09 with kiel 0.21.0.
 
@@ -242,20 +243,16 @@ Measured on 2027-01-09 with kiel 0.21.0.
 
 .. begin outage_recovery
 
-=============================================  ====  ========  ===============  ======================
-\                                              kiel  aiokafka  confluent-kafka                   ratio
-=============================================  ====  ========  ===============  ======================
-Awaited produce, 100 requests/s (s)             1.1       1.1              1.1      1.000 (0.72–1.000)
-Produce and flush, 100 requests/s (s)          0.65      0.62              1.1       1.050 (1.013–1.1)
-Awaited produce, 500 requests/s (s)            0.22      0.86             0.26  0.84 (0.62–1.011), tie
-Produce and flush, 500 requests/s (s) [1] [2]  0.91       3.2              5.9        0.28 (0.27–0.96)
-=============================================  ====  ========  ===============  ======================
+=====================================  =====  ========  ===============  =====================
+\                                       kiel  aiokafka  confluent-kafka                  ratio
+=====================================  =====  ========  ===============  =====================
+Awaited produce, 100 requests/s (s)    0.067     0.074            0.088      0.91 (0.85–0.995)
+Produce and flush, 100 requests/s (s)   0.14      0.14             0.18  1.037 (0.84–1.3), tie
+Awaited produce, 500 requests/s (s)     0.19      0.92             0.24       0.77 (0.61–0.85)
+Produce and flush, 500 requests/s (s)    3.2       4.2              5.8       0.75 (0.23–0.84)
+=====================================  =====  ========  ===============  =====================
 
 Measured on 2027-01-09 with kiel 0.21.0.
-
-[1] kiel still had a backlog after 10 s, and was stopped, in 1 of 5 runs. aiokafka still had a backlog after 10 s, and was stopped, in 1 of 5 runs.
-
-[2] kiel still had a backlog after 10 s, and was stopped, in 1 of 5 runs. confluent-kafka still had a backlog after 10 s, and was stopped, in 1 of 5 runs.
 
 .. end outage_recovery
 
@@ -282,8 +279,8 @@ Measured on 2027-01-09 with kiel 0.21.0.dev0, fastavro 1.16.0.
 
 - Backlog in a web server, p99 event-loop lag (ms): kiel 4.4; aiokafka 100
 - ``consume()`` loop over a backlog, CPU time (µs/record): kiel 8.9; aiokafka 11
-- Bulk consuming (records/s): kiel 2,100,000; aiokafka 430,000; confluent (asyncio) 520,000; confluent (blocking) 690,000; kafka-python 90,000
-- Bulk producing (records/s): kiel 900,000; aiokafka 68,000; confluent (blocking) 580,000; kafka-python 27,000
+- Bulk consuming (records/s): kiel 2,100,000; aiokafka 390,000; confluent (asyncio) 550,000; confluent (blocking) 610,000; kafka-python 90,000
+- Bulk producing (records/s): kiel 910,000; aiokafka 50,000; confluent (blocking) 470,000; kafka-python 23,000
 - Backlog with keys and headers, CPU time (µs/record): kiel 7.8; aiokafka 11
 - Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 85; aiokafka 190
 - ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 28; aiokafka 120
