@@ -129,16 +129,17 @@ def test_handler_error_is_never_a_control_signal(cluster, logbook, error):
     ids=["one", "list", "dict"],
 )
 @on_loop()
-def test_timeout_of_a_future_fails_only_its_own_loop(cluster, logbook, hang):
+def test_hung_future_stalls_only_its_own_loop(cluster, logbook, hang):
     cluster.create_topic("idle")
     consumer = yield member_of(cluster, topics=["t", "idle"])
     idle = kiel.consume_until_closed(consumer, "idle", str, handler_timeout_ms=100)
     loop = kiel.consume_until_closed(consumer, "t", lambda value: value == 500 and hang(), handler_timeout_ms=1000)
-    assert isinstance((yield failure(loop)), kiel.HandlerTimeoutError)
-    yield [consumer.close(), idle]
+    yield until(lambda: "retrying" in consumer.health())
+    cluster.produce("idle", 1)
+    yield cluster.caught_up(GROUP, "idle")
+    yield [consumer.close(), idle, loop]
     assert (yield committed_offset(cluster)) == 500
-    [line] = logbook.expect("did not finish t[0] at offset 500")
-    assert "thread keeps the process from exiting" in line
+    logbook.expect("t[0] at offset 500 has exceeded handler_timeout_ms")
 
 
 @on_loop()

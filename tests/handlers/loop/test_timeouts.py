@@ -94,21 +94,56 @@ def test_default_timeout_precedes_a_members_departure():
 
 
 @async_test
-async def test_call_that_ignores_its_cancellation_ends_the_loop(cluster, logbook):
+async def test_call_that_ignores_its_cancellation_is_retried_after_it_returns(cluster, logbook):
     calls = []
+    unlocked = asyncio.Event()
 
     async def handle(value):
         calls.append(value)
-        if value == 1:
+        if calls == [0, 1]:
             await swallow_cancellation()
-            await hang()
+            await unlocked.wait()
 
     consumer = await member_of(cluster)
-    with pytest.raises(kiel.HandlerTimeoutError, match="still running after cancellation"):
-        await kiel.consume_until_closed(consumer, "t", handle, handler_timeout_ms=500)
+    loop = kiel.consume_until_closed(consumer, "t", handle, handler_timeout_ms=500)
+    await until(lambda: "retrying" in consumer.health(), seconds=40, interval=1)
+    assert (calls, loop.done()) == ([0, 1], False)
+    unlocked.set()
+    await cluster.caught_up(GROUP, "t")
     await consumer.close()
+    await loop
+    assert calls == [0, 1, 1, 2]
+    logbook.expect("still running after cancellation")
+    logbook.expect("the handler failed for t[0] at offset 1")
+
+
+@pytest.mark.parametrize("batch", [False, True])
+@async_test
+async def test_loop_waits_for_a_call_that_it_cannot_cancel(cluster, logbook, batch):
+    calls = []
+    unlocked = asyncio.Future()
+
+    @gen.coroutine
+    def insert(argument):
+        calls.append(argument[0] if batch else argument)
+        if calls[-1] == 1:
+            yield unlocked
+
+    def age():
+        return consumer.metrics()["loops"]["partitions"]["t"].get(0, {}).get("oldest_seconds", 0)
+
+    consumer = await member_of(cluster, max_poll_records=1, auto_commit_interval_ms=100)
+    loop = kiel.consume_until_closed(consumer, "t", insert, batch=batch, handler_timeout_ms=500)
+    await until(lambda: age() > 40, seconds=60, interval=1)
+    assert consumer.health()["retrying"]["t"]["error"].startswith("HandlerTimeoutError")
     assert (calls, await committed_offset(cluster)) == ([0, 1], 1)
-    logbook.expect("has stopped")
+    unlocked.set_result(None)
+    await cluster.caught_up(GROUP, "t")
+    assert (calls, age(), "retrying" in consumer.health()) == ([0, 1, 2], 0, False)
+    await consumer.close()
+    await loop
+    lines = logbook.expect("t[0] at offset 1 has exceeded handler_timeout_ms")
+    assert len(lines) == 2 and all("in insert" in each for each in lines)
 
 
 async def native(seconds):
