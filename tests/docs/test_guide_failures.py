@@ -8,7 +8,6 @@ from urllib.parse import urlencode
 import pytest
 from tornado import concurrent, gen, httpclient, httpserver, testing
 
-import kiel
 from tests.support import shop_example
 from tests.support.loop import on_loop
 from tests.support.waiting import until
@@ -102,21 +101,21 @@ def test_outage_fails_the_post_and_readiness_but_not_liveness(cluster, kiel_zook
 
 @pytest.mark.real_time
 @on_loop(90)
-def test_hung_handler_fails_its_loop_and_the_next_process_bills_the_order(cluster, kiel_zookeeper, logbook):
+def test_next_process_bills_the_order_of_a_hung_handler(cluster, kiel_zookeeper, logbook):
     cluster.produce("orders", ORDER)
     timeout = "bill_all, batch=True, handler_timeout_ms=%d"
     hung = Service(cluster, kiel_zookeeper, (timeout % 60000, timeout % 500))
     hung.shop.billing.bill = lambda order: concurrent.Future()
     yield hung.start()
-    with pytest.raises(kiel.HandlerTimeoutError):
-        yield hung.loops.pop(0)
+    yield until(lambda: "retrying" in hung.shop.billing.consumer.health())
+    yield hung.shop.billing.consumer.close()
     yield hung.stop()
 
     other = Service(cluster, kiel_zookeeper)
     yield other.start()
     yield until(lambda: cluster.values("invoices"))
     yield other.stop()
-    logbook.expect("did not finish orders[0] at offset 0")
+    logbook.expect("orders[0] at offset 0 has exceeded handler_timeout_ms")
 
 
 @pytest.mark.real_time

@@ -107,16 +107,20 @@ def test_shop_accepts_orders_while_its_readiness_probe_announces_the_shutdown(pr
 
 
 @on_loop(90)
-def test_shop_exits_after_a_hung_insert(program):
+def test_shop_serves_during_a_hung_insert_and_exits_on_sigterm(program):
     edit(program, "archive.py", "handler_timeout_ms=60000", "handler_timeout_ms=500")
     edit(program, "archive.py", "yield self.consumer.commit_offsets()", "import threading")
     edit(program, "archive.py", "self.insert, orders", "threading.Event().wait")
     edit(program, "serve.py", "sleep(5)", "sleep(1)")
+    edit(program, "serve.py", "delay_ms=delay_ms)", "delay_ms=delay_ms, timeout_ms=2000)")
     port = yield shop_example.start(program, "serve.py")
     yield fetch(port, "/orders", "item=book")
+    yield until(lambda: "exceeded handler_timeout_ms" in program.log(), describe=program.log)
+    assert json.loads((yield fetch(port, "/orders", "item=tea")).body)["item"] == "tea"
+    os.kill(program.pid, signal.SIGTERM)
     yield until(lambda: not program.running)
     assert program.stop() == 1
-    assert "handler_timeout_ms" in program.log() and "exiting anyway" in program.log()
+    assert "exiting anyway" in program.log()
 
 
 @each_style
