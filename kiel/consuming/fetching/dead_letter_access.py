@@ -8,6 +8,7 @@ from typing import Protocol
 from kiel.protocol.produce import ProduceRequest
 lazy from kiel.cluster.client_interface import Client
 lazy from kiel.protocol.records import Record
+lazy from kiel.type_aliases import TP
 
 # The first Produce version with record headers. The same Kafka release added metadata requests that do not auto-create
 # topics.
@@ -32,6 +33,7 @@ class DeadLetterAccess:
     def __init__(self, client: Client) -> None:
         self._client = client
         self._writer: Writer | None = None
+        self._kept: dict[TP, dict[int, tuple[Record, asyncio.Future[None]]]] = {}  # by offset
         self.own_group: str | None = None
         self.written: collections.Counter[str] = collections.Counter()  # by the topic of the failed record
 
@@ -46,17 +48,33 @@ class DeadLetterAccess:
             return "the consumer has no group"
         return None if has_headers(self._client) else "that requires Kafka 0.11 or later"
 
-    def write(self, record: Record, error: BaseException, attempts: int = 1) -> asyncio.Task[None]:
+    def write(self, record: Record, error: BaseException, attempts: int = 1) -> asyncio.Future[None]:
         """Make one attempt to write a raw Record, and log its success. There must be no ``obstacle``.
 
-        The Task raises KielError on failure. Cancelling it is safe, and the consumer's close() does so.
+        The Future raises KielError on failure. Cancelling it is safe, and the consumer's close() does so. If the
+        record's previous attempt was passed to ``keep``, this returns that attempt instead.
         """
+        kept = self._kept.get((record.topic, record.partition), {}).pop(record.offset, None)
+        if kept is not None and kept[0] == record:
+            return kept[1]
         if self._writer is None:
             assert self.group is not None
             self._writer = self.new_writer(self.group)
         write = self._writer.write(record, error, attempts)
         write.add_done_callback(lambda done: self._count(record.topic, done))
         return write
+
+    def keep(self, writes: list[tuple[Record, asyncio.Future[None]]]) -> None:
+        """Keep a partition's consecutive writes whose outcome nobody will read. Those of earlier records are dropped.
+
+        Kafka may have those dead letters already, and a rewind leads back to their records.
+        """
+        if not writes:
+            return
+        first = writes[0][0]
+        tp = first.topic, first.partition
+        later = {offset: each for offset, each in self._kept.get(tp, {}).items() if offset > first.offset}
+        self._kept[tp] = later | {record.offset: (record, write) for record, write in writes}
 
     def _count(self, topic: str, write: asyncio.Task[None]) -> None:
         if not write.cancelled() and write.exception() is None:
