@@ -191,23 +191,23 @@ async def test_close_during_the_write_leaves_the_record_uncommitted(cluster, log
 
 
 @async_test
-async def test_slow_dead_letter_holds_only_its_partition_and_is_written_once(kiel_cluster, logbook):
-    kiel_cluster.create_topic("t", 2)
-    kiel_cluster.create_topic(DLQ, 1)
-    kiel_cluster.produce("t", "bad", partition=0)
-    kiel_cluster.push_errors("produce", ["NOT_ENOUGH_REPLICAS"] * 10000)
+async def test_work_for_rejections_is_linear_in_the_backlog(kiel_cluster, logbook):
+    kiel_cluster.create_topic("t", 1)
+    kiel_cluster.produce_many("t", list(range(2000)))
+    sink = Sink(*range(10, 1000, 20))
+    sizes = []
+
+    def handle(values):
+        sizes.append(len(values))
+        sink(values)
+
     consumer = await member_of(kiel_cluster)
-    sink = Sink("bad")
-    loop = kiel.consume_until_closed(consumer, "t", sink)
-    await until(lambda: attempts(consumer) >= 3)
-    kiel_cluster.produce("t", "good", partition=1)
-    await until(lambda: sink.finished)
-    kiel_cluster.clear_errors("produce")
+    loop = kiel.consume_until_closed(consumer, "t", handle, batch=True, on_failure="skip")
     await finish(kiel_cluster, consumer, loop)
-    assert kiel_cluster.values(DLQ) == ["bad"]
-    logbook.expect("Kafka has not acknowledged it yet")
-    logbook.expect("sent to the dead-letter topic")
-    logbook.allow("NOT_ENOUGH_REPLICAS")
+    assert sink.finished == [each for each in range(2000) if each not in sink.bad]
+    assert sum(sizes) < 6 * 2000
+    assert max(sizes[-3:]) >= 250
+    logbook.expect("is skipped")
 
 
 @pytest.mark.parametrize("batch", [False, True])
