@@ -97,6 +97,25 @@ def test_dead_letter_retention_is_at_least_7_days_and_source_retention(days, pol
     assert HostedAdmin({"retention.ms": str(days * DAY), "cleanup.policy": policy}).prepare(None)[0] == str(ms)
 
 
+@pytest.mark.parametrize("configs", [None, {}, {"retention.ms": None}])
+def test_dead_letters_do_not_expire_if_the_source_retention_is_unknown(configs):
+    assert HostedAdmin(configs).prepare(None)[0] == "-1"
+
+
+def test_refusal_of_unlimited_retention_is_logged_if_the_source_retention_is_unknown(logbook):
+    assert HostedAdmin(None, {"retention.ms": DAY}).prepare(None)[0] is None
+    logbook.expect("refuses unlimited retention for topic new")
+
+
+@pytest.mark.parametrize("source, expected", [("default", "-1"), ("topic", str(DAY))])
+def test_unknown_source_retention_replaces_only_a_default_retention(source, expected):
+    admin = HostedAdmin(None)
+    admin.topics["new"] = range(3)
+    admin.configs["new"] = {"retention.ms": str(DAY)}
+    admin.source = source
+    assert admin.prepare(None)[0] == expected
+
+
 def test_retention_capped_below_the_delay_raises():
     with pytest.raises(kiel.ConfigurationError, match="expire before their retry is due; set its retention.ms"):
         HostedAdmin({"retention.ms": str(DAY)}, {"retention.ms": DAY}).prepare(2 * DAY)
