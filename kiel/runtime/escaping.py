@@ -2,6 +2,7 @@
 
 import logging
 import re
+lazy import traceback
 
 # Characters that can start a line, move the cursor, or change colours or the text direction.
 # Lone surrogates are included, because UTF-8 cannot encode them.
@@ -13,8 +14,22 @@ def plain(text: str) -> str:
     return _CONTROL_CHARACTERS.sub(lambda found: found.group().encode("unicode_escape").decode("ascii"), text)
 
 
+def _escape_traceback(record: logging.LogRecord, error: BaseException) -> None:
+    """A traceback repeats the error's message. Formatters use ``exc_text`` if it is set."""
+    parts = traceback.format_exception(error)
+    escaped = []
+    for part in parts:
+        # Frames and the members of an exception group are indented. An error's own line is not.
+        lines = part.split("\n") if part[:1].isspace() else [part.removesuffix("\n"), ""]
+        escaped.append("\n".join(map(plain, lines)))
+    if escaped != parts:
+        record.exc_text = "".join(escaped).removesuffix("\n")
+
+
 class _Escaper(logging.Filter):
     def filter(self, record: logging.LogRecord) -> bool:
+        if record.exc_info and record.exc_info[1] is not None:
+            _escape_traceback(record, record.exc_info[1])
         try:
             message = record.getMessage()
         except Exception:  # __str__ may raise anything. The handler fails in the same way, and reports it

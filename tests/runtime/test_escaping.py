@@ -17,3 +17,14 @@ def test_log_arguments_are_escaped(caplog, text, escaped):
     with caplog.at_level("INFO", "kiel.example"):
         escaping.logger("kiel.example").info("group %s", text)
     assert [record.getMessage() for record in caplog.records] == ["group " + escaped]
+
+
+@pytest.mark.parametrize("wrap", [lambda error: error, lambda error: ExceptionGroup("calls", [error])])
+def test_error_in_a_traceback_cannot_start_a_line(caplog, wrap):
+    try:
+        raise wrap(ValueError("a\nforged" + chr(27)))
+    except Exception as error:
+        with caplog.at_level("INFO", "kiel.example"):
+            escaping.logger("kiel.example").info("failed", exc_info=error)
+    assert "Traceback (most recent call last):\n" in caplog.text
+    assert "forged\\x1b" in caplog.text and "\nforged" not in caplog.text
