@@ -24,6 +24,7 @@ FINISH_SECONDS = 400
 # Callbacks that close() has already scheduled get this long to run.
 SETTLE_SECONDS = 0.01
 LOGGERS = ("kiel", "tornado", "asyncio")
+PROCESS_LOGGER = "kiel.handlers.process.base_runner"
 
 
 class HistoryHandler(logging.Handler):
@@ -35,6 +36,9 @@ class HistoryHandler(logging.Handler):
 
     def emit(self, record):
         has_traceback = record.exc_info and not isinstance(record.exc_info[1], InjectedFailure)
+        if record.name == PROCESS_LOGGER and "the handler failed for" in record.getMessage():
+            # The traceback is that of the workload's handler.
+            has_traceback = False
         if has_traceback or not record.name.startswith("kiel"):
             self._history.violate("exception logged", self.format(record))
         else:

@@ -11,7 +11,7 @@ from kiel.clients.internal import internal_api
 from kiel.clients.producer import Producer
 from kiel.exc import ClosedError
 from kiel.handlers.failures.dead_letters import DeadLetters
-from kiel.handlers.failures.events import describe
+from kiel.handlers.failures.events import DeadLetterLog
 from kiel.handlers.failures.failure_producer import FailureProducer
 from kiel.handlers.failures.failure_topic_names import FailureTopicNames
 from kiel.protocol.records import BatchBuilder
@@ -63,6 +63,7 @@ class DeadLetterWriter:
     def __init__(self, group: str, client_settings: dict[str, Any], tasks: BackgroundTasks) -> None:
         self._names = FailureTopicNames(group)
         self._tasks = tasks
+        self._log = DeadLetterLog(log, group)
         producer = OutputProducer(None, **client_settings)
         self._topics = FailureProducer(producer, Admin(**client_settings))
         self._dead_letters = DeadLetters(self._names, self._topics, writer="loop")
@@ -82,8 +83,7 @@ class DeadLetterWriter:
         await self._topics.connect()
         self._topics.admin.check()
         await self._dead_letters.put(record, attempts, error)
-        text = "group %s: %s[%d] at offset %d failed and was sent to the dead-letter topic: %s"
-        log.warning(text, self._names.group, record.topic, record.partition, record.offset, describe(error))
+        self._log.written(record, error)
 
     @gen.coroutine
     def _close_with_consumer(self) -> Any:

@@ -68,6 +68,7 @@ class FailurePolicy:
         self._held: weakref.WeakKeyDictionary[Task, HoldStatus] = weakref.WeakKeyDictionary()
         self._outage_warnings = LogOnce(log, INTERVAL_SECONDS)
         self._skip_warnings = LogOnce(log, INTERVAL_SECONDS)
+        self._dead_letter_log = events.DeadLetterLog(log, context.group_name)
         self._callbacks: dict[object, Task] = {}
 
     def __len__(self) -> int:
@@ -243,8 +244,7 @@ class FailurePolicy:
         context = self._context
         assert context.dead_letters is not None
         await context.dead_letters.put(task.record, max(1, task.all_attempts), error, task)
-        text = "group %s: %s failed and was sent to the dead-letter topic: %s"
-        log.warning(text, context.group_name, events.origin(task), describe(error))
+        self._dead_letter_log.written(task.record, error)
         context.reporter.emit(events.DEAD_LETTERED, task, error)
 
     async def _fail_permanently(self, task: Task, error: BaseException, what: str, setting: str) -> None:
