@@ -43,3 +43,13 @@ def test_rejected_record_is_handled_only_with_its_dead_letter(dead_letters, comm
     run = handler_loops.RejectingRun("loop", records, {1}, [0, 2], dead_letters, committed)
     history.mark(handler_loops.REJECTIONS, run)
     assert [each.kind for each in checks.check(history, handler_loops.CHECKS)] == expected
+
+
+@pytest.mark.parametrize(
+    "finished, expected", [([0, 1, 2], []), ([0, 1, 1, 2], [WRONG]), ([0, 1], ["slow work stopped a loop"])]
+)
+def test_slow_work_neither_repeats_a_call_nor_stops_the_loop(finished, expected):
+    history = History(None)
+    records = [history.add_record("feed", "t", partition=0) for _ in range(3)]
+    history.mark(handler_loops.SLOW_WORK, handler_loops.LoopRun("loop", records, set(), finished))
+    assert [each.kind for each in checks.check(history, handler_loops.CHECKS)] == expected

@@ -1,6 +1,7 @@
 """Under consume_until_closed(), a bad record holds only its own partition, and a rate limit does not shrink batches.
 
-A rejected record counts as handled only if its dead letter exists.
+A rejected record counts as handled only if its dead letter exists. Neither a slow dead letter nor a slow call that
+cannot be cancelled repeats a call.
 """
 
 import collections
@@ -11,6 +12,7 @@ from tests.simulation.history import APPLIED, Violation
 BAD_RECORDS = "a loop has bad records"
 REJECTIONS = "a loop has rejected records"  # its subject is a RejectingRun
 RATE_LIMIT = "the sink of a loop has a rate limit"
+SLOW_WORK = "a loop has slow dead letters and a slow call"  # `finished` includes the records that were rejected alone
 
 # `records` are the topic's Records, `bad` has ids, and `finished` the ids that the handler has finished, in order.
 LoopRun = collections.namedtuple("LoopRun", "process records bad finished")
@@ -25,6 +27,10 @@ def bad_record_holds_only_its_partition(history):
 
 def loop_keeps_up_with_rate_limit(history):
     yield from _check_finished(history, RATE_LIMIT, "loop fell behind a rate-limited sink")
+
+
+def slow_work_repeats_no_call(history):
+    yield from _check_finished(history, SLOW_WORK, "slow work stopped a loop")
 
 
 def rejected_records_have_dead_letters(history):
@@ -55,4 +61,9 @@ def _check_finished(history, condition, unfinished):
                 yield Violation(unfinished, text)
 
 
-CHECKS = (bad_record_holds_only_its_partition, loop_keeps_up_with_rate_limit, rejected_records_have_dead_letters)
+CHECKS = (
+    bad_record_holds_only_its_partition,
+    loop_keeps_up_with_rate_limit,
+    slow_work_repeats_no_call,
+    rejected_records_have_dead_letters,
+)

@@ -4,8 +4,12 @@ import asyncio
 import contextlib
 import math
 
+from tornado import gen
+
 import kiel
-from tests.simulation.checks.handler_loops import BAD_RECORDS, RATE_LIMIT, REJECTIONS, LoopRun, RejectingRun
+from kiel.protocol import errors
+from kiel.testing.state.errors import InjectedError
+from tests.simulation.checks.handler_loops import BAD_RECORDS, RATE_LIMIT, REJECTIONS, SLOW_WORK, LoopRun, RejectingRun
 from tests.simulation.history import record_id
 from tests.simulation.process import InjectedFailure
 from tests.simulation.workloads.groups import consumer_settings
@@ -65,7 +69,10 @@ async def run_with_rejections(backlog, process):
     world = process.world
     topic = backlog[0].topic
     is_batch = random.choice([False, True])
-    rejected = {each.id for each in random.sample(backlog, random.choice([3, 30]))}
+    rejected = _choose_rejected(random, backlog)
+    name = f"dlq.{process.name}.{topic}"
+    if random.random() < 0.5:
+        _delay_dead_letters(process, name)
     finished = []
     rejections = asyncio.Event()
 
@@ -97,21 +104,73 @@ async def run_with_rejections(backlog, process):
     offsets = await consumer.committed(topic)
     await consumer.close()
     await loop
-    name = f"dlq.{process.name}.{topic}"
     dead_letters = world.cluster.read_topic(name) if name in world.cluster.state.topics else []
     committed = {each.id for each in backlog if each.offset < (offsets[each.partition] or 0)}
     run = RejectingRun(process.name, backlog, rejected, finished, [each.record_id for each in dead_letters], committed)
     world.history.mark(REJECTIONS, run)
 
 
-async def _run_loop(process, topic, handle, is_batch, **options):
+async def run_with_slow_work(backlog, process):
+    """Dead letters are slow, and one call outlasts its time limit and cannot be cancelled. Nothing may be repeated."""
+    random = process.random
+    world = process.world
+    topic = backlog[0].topic
+    is_batch = random.choice([False, True])
+    rejected = _choose_rejected(random, backlog)
+    slow = random.choice(backlog).id
+    run = LoopRun(process.name, backlog, set(), [])
+    world.history.mark(SLOW_WORK, run)
+    _delay_dead_letters(process, f"dlq.{process.name}.{topic}")
+
+    def handle(argument):
+        ids = argument if is_batch else [argument]
+        is_rejected = not rejected.isdisjoint(ids)
+        if len(ids) == 1 or not is_rejected:
+            run.finished.extend(ids)
+        if is_rejected:
+            raise kiel.Reject("invalid")
+        return gen.sleep(2) if slow in ids else None
+
+    await _run_loop(process, topic, handle, is_batch, 3 * RUN_SECONDS, 1000, **random.choice(BUFFERS))
+
+
+def _choose_rejected(random, backlog):
+    """Return the ids of some scattered records, and of consecutive ones in one partition."""
+    partition = random.choice(backlog).partition
+    ids = [each.id for each in backlog if each.partition == partition]
+    first = random.randrange(len(ids))
+    scattered = {each.id for each in random.sample(backlog, random.choice([3, 30]))}
+    return scattered.union(ids[first : first + random.choice([0, 5, 40, 40])])
+
+
+def _delay_dead_letters(process, name):
+    """For half of RUN_SECONDS, the dead-letter topic keeps losing and regaining its in-sync replicas."""
+    world = process.world
+    outages = []
+    end = world.now()
+    while end < world.now() + RUN_SECONDS / 2:
+        start = end + process.random.choice([0.05, 0.2, 1])
+        end = start + process.random.choice([0.3, 1, 3])
+        outages.append((start, end))
+    error = InjectedError(errors.named("NOT_ENOUGH_REPLICAS").code, {name})
+
+    def inject(call):
+        # The first source that returns an error wins, so this one must leave other topics' requests alone.
+        if call.api != "produce" or all(each.name != name for each in call.body.topic_data):
+            return None
+        return error if any(start <= world.now() < end for start, end in outages) else None
+
+    world.cluster.error_sources.append(inject)
+
+
+async def _run_loop(process, topic, handle, is_batch, seconds=RUN_SECONDS, timeout_ms=290000, **options):
     settings = consumer_settings(process, deserializer=record_id, max_wait_time=500, **options)
     consumer = await process.connect(kiel.ManagedConsumer, process.name, [topic], **settings)
     await consumer.wait_until_ready()
     # The simulation's shorter backoff would hide a loop that waits as a whole.
     consumer.retry_backoff_ms = 100
     consumer.retry_backoff_max_ms = 1000
-    loop = kiel.consume_until_closed(consumer, topic, handle, batch=is_batch)
-    await asyncio.sleep(RUN_SECONDS)
+    loop = kiel.consume_until_closed(consumer, topic, handle, batch=is_batch, handler_timeout_ms=timeout_ms)
+    await asyncio.sleep(seconds)
     await consumer.close()
     await loop

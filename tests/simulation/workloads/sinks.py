@@ -40,6 +40,7 @@ async def run(world):
         applications["transaction-loop"] = functools.partial(loop_transactions.run, backlog)
     applications["limited-loop"] = functools.partial(handler_loops.run_with_rate_limit, backlog)
     applications["rejecting-loop"] = functools.partial(handler_loops.run_with_rejections, backlog)
+    applications["slow-loop"] = functools.partial(handler_loops.run_with_slow_work, backlog)
     await asyncio.gather(*(supervise(world, name, main) for name, main in applications.items()))
 
 
