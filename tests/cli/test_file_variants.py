@@ -1,6 +1,7 @@
 """A file as editors and shells save it gives the same result as the clean file, or an error that names the cause."""
 
 import gzip
+import json
 import os
 import threading
 
@@ -143,3 +144,33 @@ def test_undecodable_line_of_a_pipe_is_reported_and_skipped(kiel_cluster, kiel_c
 def test_wrong_encoding_late_in_a_file_sends_nothing(produce, ending, last_line, cause):
     status, errors, sent = produce("people.txt", ("ë" * 500 + "x" + ending).encode() * 300 + last_line)
     assert (status, sent) == (1, []) and cause in errors and "Nothing was sent" in errors
+
+
+@pytest.mark.parametrize("name", ["status.txt", "status.csv", "status.tsv", "status.json"])
+def test_key_separator_ignores_the_file_name(kiel_cluster, kiel_cli, tmp_path, name):
+    kiel_cluster.create_topic("status")
+    (tmp_path / name).write_text('ann,{"a": 1, "b": 2}\nbo,open\n')
+    assert kiel_cli(kiel_cluster, "produce", "status", tmp_path / name, "-K", ",")[0] == 0
+    found = [(each.key, each.value) for each in kiel_cluster.records("status", bytes)]
+    assert found == [(b"ann", b'{"a": 1, "b": 2}'), (b"bo", b"open")]
+
+
+def test_csv_without_a_header_is_sent_only_with_column_names(kiel_cluster, kiel_cli, tmp_path):
+    kiel_cluster.create_topic("people")
+    path = tmp_path / "export.csv"
+    path.write_text("1,Ann\n2,Bob\n")
+    status, _, err = kiel_cli(kiel_cluster, "produce", "people", path)
+    assert (status, kiel_cluster.values("people")) == (1, []) and "--columns" in err
+    status, out, _ = kiel_cli(kiel_cluster, "produce", "people", path, "--columns", "id, name")
+    assert status == 0 and "no header, columns: id, name" in out
+    assert kiel_cluster.values("people") == [{"id": "1", "name": "Ann"}, {"id": "2", "name": "Bob"}]
+    out = kiel_cli(kiel_cluster, "produce", "people", path, "--columns", "id,name", "--json")[1]
+    assert json.loads(out)["columns"] == ["id", "name"]
+
+
+def test_kcat_dump_gets_a_warning(kiel_cluster, kiel_cli):
+    kiel_cluster.create_topic("orders")
+    line = b'{"topic":"a","partition":0,"offset":7,"tstype":"create","ts":5,"broker":1,"key":null,"payload":"x"}\n'
+    status, _, err = kiel_cli(kiel_cluster, "produce", "orders", data=line * 2)
+    assert status == 0 and err.count("kcat -J") == 1 and "--restore" in err
+    assert kiel_cli(kiel_cluster, "produce", "orders", data=b'{"offset": 7, "payload": "x"}\n')[2] == ""

@@ -130,7 +130,13 @@ def test_delimiter_splits_key_from_value(delimiter):
     rest = delimiter.encode("ascii")
     found = read(text, delimiter=delimiter)
     assert found[:3] == ([b"1", rest, b"4"], [b"a", b"b", b""], [1, 2, 4])
-    assert found[3] == [(3, "missing the --delimiter between key and value: 'c'")]
+    assert found[3] == [(3, "missing the separator between key and value: 'c'")]
+
+
+@pytest.mark.parametrize("delimiter", [":", "\t", " "])
+def test_line_of_spaces_between_keyed_lines_is_empty(delimiter):
+    text = "  \na:1\n \t\nb: \n".replace(":", delimiter)
+    assert read(text, delimiter=delimiter) == ([b"1", b" "], [b"a", b"b"], [2, 4], [])
 
 
 # -- JSON
@@ -261,7 +267,7 @@ def test_csv_cell_text_is_preserved():
 
 
 def test_csv_column_names_may_contain_quotes_commas_and_percent_signs():
-    assert documents('100%,"a ""b"", %s"\n1,2\n') == [{"100%": "1", 'a "b", %s': "2"}]
+    assert documents('rate %,"a ""b"", %s"\n1,2\n') == [{"rate %": "1", 'a "b", %s': "2"}]
 
 
 def test_long_multiline_first_csv_row_is_one_record():
@@ -398,7 +404,81 @@ def test_csv_row_is_returned_before_end_of_input():
 
 
 def test_unknown_key_column_error_lists_available_columns():
-    assert "not found; available columns: 'id', 'name'" in error_message(PEOPLE_CSV, "people.csv", key="ID")
+    assert "not found; available columns: 'id', 'name'" in error_message(PEOPLE_CSV, "people.csv", key="uid")
+
+
+def test_key_column_ignores_case_unless_that_is_ambiguous():
+    assert read("ID,name\n1,Ann\n", "people.csv", key="id")[1] == [b"1"]
+    assert read("ID,id\n1,2\n", "people.csv", key="id")[1] == [b"2"]
+    assert "'ID' or 'Id'" in error_message("ID,Id\n1,2\n", "people.csv", key="id")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "1,Ann\n2,Bob\n",
+        "1,Ann\n",
+        "Ann;$19.99\nBob;free\n",
+        "2026-03-04T10:00Z,hall\n",
+        "ORD-17,Ann\nORD-203,Bob\n",
+        "ann,paid\nbo,open\ncy,paid\n",
+        "Ann,ann@example.org\nBob,bob@example.org\n",
+        "Ann,https://example.org/a\nBob,\n",
+        "Ann,TRUE\nBob,FALSE\n",
+        "f81d4fae-7dec-11d0-a765-00a0c91e6bf6,Ann\n",
+        "Orders\n\nORD-17,Ann\nORD-203,Bob\n",
+        "17\n18\n",
+        "ann@example.org\nbob@example.org\n",
+    ],
+)
+def test_first_row_that_looks_like_data_is_questioned(text):
+    message = error_message(text, "export.csv")
+    assert all(each in message for each in ("looks like data", "--columns", "--header-line"))
+
+
+@pytest.mark.parametrize("header", ["#,%", "address1,address2", "Q1 2026,@timestamp", "2nd name,CO2 (ppm)"])
+def test_column_names_with_digits_or_symbols_are_a_header(header):
+    assert documents(header + "\n1,2\n") == [dict(zip(header.split(","), "12"))]
+
+
+def test_header_line_confirms_a_header_that_looks_like_data():
+    assert documents("country,2025\nPeru,7\n", header=1) == [{"country": "Peru", "2025": "7"}]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "1,Ann\n2,Bob\n",
+        "\ufeff1;Ann\r\n2;Bob",
+        "\n \n1\tAnn\n\t\n2\tBob\n",
+        ",\n1,Ann\n2,Bob\n",
+        '"1", "Ann"\n"2", "Bob"\n',
+        "1,Ann,\n2,Bob,\n",
+        "sep=|\n1|Ann\n2|Bob\n",
+    ],
+)
+def test_columns_option_sends_every_row(text):
+    assert documents(text, name="standard input", columns=["id", "name"]) == [ANN, BOB]
+    assert read(text, columns=["id", "name"], key="id")[1] == [b"1", b"2"]
+
+
+def test_columns_option_accepts_one_column_a_multiline_cell_and_no_rows():
+    assert documents("a;b\nc\n", columns=["id"]) == [{"id": "a;b"}, {"id": "c"}]
+    assert documents('1;"A\nnn"\n', columns=["id", "name"]) == [{"id": "1", "name": "A\nnn"}]
+    assert documents("\n", columns=["id"]) == []
+
+
+@pytest.mark.parametrize(
+    "text, message",
+    [
+        ("\n1;Ann;Oslo\n", "line 2: the row has 3 column"),
+        ("1;19,99\n", "set --delimiter"),
+        ('1,"Ann\n', "unclosed quote"),
+        ("ID,Name\n1,Ann\n", "omit --columns"),
+    ],
+)
+def test_first_row_that_contradicts_the_columns_option_raises(text, message):
+    assert message in error_message(text, columns=["id", "name"])
 
 
 # -- unsupported input and invalid options
@@ -436,6 +516,11 @@ def test_oversized_unterminated_line_raises_error_with_line_number(monkeypatch):
         ({"null_marker": "x", "format": "csv"}, "require plain lines"),
         ({"restore": True, "key": "id"}, "omit --format, --key"),
         ({"key": "id"}, "--key requires"),
+        ({"columns": ["a", "a"]}, "distinct names"),
+        ({"columns": ["a", ""]}, "distinct names"),
+        ({"columns": ["a"], "format": "json"}, "--columns requires CSV"),
+        ({"columns": ["a"], "restore": True}, "--columns requires CSV"),
+        ({"columns": ["a"], "header": 1}, "without a header"),
     ],
 )
 def test_invalid_or_conflicting_options_are_rejected(settings, message):

@@ -91,7 +91,7 @@ def test_csv_file_is_sent_with_key_headers_partition_and_compression(cluster, re
     tmpdir.join("people.csv").write_binary("id;name\r\n7;Zoë\r\n8;Bob\r\n".encode("utf-8-sig"))
     arguments = ["--key", "id", "--headers", "source=list", "-H", "empty=", "--partition", 1, "-z", "gzip"]
     result = kiel_cli(cluster, "produce", name, tmpdir.join("people.csv"), *arguments)
-    assert result == (0, "2 records sent to %s (CSV, header on line 1)\n" % name, "")
+    assert result == (0, "2 records sent to %s (CSV, header on line 1, columns: id, name)\n" % name, "")
     headers = [("source", b"list"), ("empty", b"")]
     assert [
         (each.partition, each.key, json.loads(each.value), each.headers) for each in read_records(cluster, name, 2)
@@ -310,6 +310,8 @@ def test_progress_on_terminal_contains_no_escape_sequences(cluster, request, tmp
         (["events", "/"], "'/': Is a directory"),
         (["events", "--headers", "a"], "--headers must be NAME=VALUE"),
         (["events", "-K", "\\"], "incomplete escape"),
+        (["events", "-K", ";", "--format", "csv"], "with --delimiter"),
+        (["events", "-K", ";", "--key", "id"], "with --delimiter"),
         (["", "-"], "249 characters"),
     ],
 )

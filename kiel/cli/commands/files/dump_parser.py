@@ -8,19 +8,31 @@ from kiel.serde.record_serialization import loads_utf8
 
 _DATA_FIELDS = {"key", "key_base64", "key_types", "value", "value_base64", "value_types"}
 _OTHER_FIELDS = {"topic", "partition", "offset", "timestamp", "headers"}
+_KCAT_FIELDS = {"topic", "partition", "offset", "key", "payload"}
 
-HINT = (
+_HINT = (
     "the input looks like the output of `kiel consume --format json`, and each whole line is sent as a value; "
     "pass --restore to send the original keys, values and headers"
 )
+_KCAT_HINT = (
+    "the input looks like the output of `kcat -J`, and each whole line is sent as a value; to send the original keys "
+    "and values, convert it with `jq -c '{key, value: .payload, partition, timestamp: .ts}'` and pass --restore"
+)
 
 
-def is_dump(line: str) -> bool:
-    """Whether a line has the fields that ``kiel consume --format json`` writes."""
+def hint(line: str) -> str | None:
+    """Return a warning if a line has the fields that ``kiel consume --format json`` or ``kcat -J`` writes."""
     try:
-        return '"offset"' in line and _OTHER_FIELDS <= _document(line).keys()
-    except Refused:
-        return False
+        document = loads_utf8(line) if '"offset"' in line else None
+    except ValueError, RecursionError:
+        return None
+    if not isinstance(document, dict):
+        return None
+    if _KCAT_FIELDS <= document.keys():
+        return _KCAT_HINT
+    if _OTHER_FIELDS < document.keys() <= _OTHER_FIELDS | _DATA_FIELDS:
+        return _HINT
+    return None
 
 
 class DumpParser:

@@ -123,9 +123,11 @@ class PlainLines:
             return None
         if self._delimiter is None:
             return None, self._field(line)
+        if not line.strip(" \t"):
+            return None
         key, found, value = line.partition(self._delimiter)
         if not found:
-            raise Refused("missing the --delimiter between key and value: %s" % shown(line))
+            raise Refused("missing the separator between key and value: %s" % shown(line))
         return self._field(key), self._field(value)
 
     def _field(self, text: str) -> bytes | None:
