@@ -50,7 +50,7 @@ def topic_contents(kiel_cli, cluster, topic, output_format="json"):
 
 @pytest.mark.embedded
 def test_copy_preserves_keys_values_headers_timestamps_and_partitions(cluster, kiel_cli):
-    cluster.create_topic("target", 4)
+    cluster.create_topic("target", 3)
     assert copy_output(kiel_cli, cluster, "source", "target") == "source: 4 records copied to target\n"
     found = topic_contents(kiel_cli, cluster, "target")
     assert found == topic_contents(kiel_cli, cluster, "source")

@@ -34,7 +34,7 @@ def write(cluster, topic, count, **unusual):
     commands.produce_raw_records(cluster, topic, records)
 
 
-@pytest.mark.parametrize("flags", [[], ["--any-partition"]])
+@pytest.mark.parametrize("flags", [["--keep-partitions"], ["--any-partition"]])
 @pytest.mark.parametrize(
     "unusual, config, strict, lenient",
     [
@@ -55,8 +55,69 @@ def test_resumed_copy_is_exact_after_a_rejected_record(
     assert kiel_cli(cluster, "configs", "set", "topic", "target", "%s=%s" % (config, lenient), "--yes")[0] == 0
     assert kiel_cli(cluster, "copy", "source", "target", "--from", "0=300", *flags)[0] == 0
     source, target = (raw_values(kiel_cli, cluster, topic) for topic in ("source", "target"))
-    assert sorted(target) == sorted(source) if flags else target == source
+    assert sorted(target) == sorted(source) if "--any-partition" in flags else target == source
     logbook.allow("target")
+
+
+@pytest.fixture(params=["copy", "restore"])
+def transfer(request, cluster, kiel_cli):
+    """Return a function that copies or restores the topic "source" to "target", with extra flags."""
+
+    def run(*flags):
+        if request.param == "copy":
+            return kiel_cli(cluster, "copy", "source", "target", *flags)
+        dump = kiel_cli(cluster, "consume", "source", "-e", "--format", "json")[1]
+        return kiel_cli(cluster, "produce", "target", "--restore", *flags, data=dump.encode())
+
+    cluster.create_topic("source", 3)
+    return run
+
+
+def placements(cluster, topic):
+    return {(each.key, each.partition) for each in cluster.records(topic)}
+
+
+def test_more_partitions_do_not_split_a_key(cluster, transfer):
+    cluster.create_topic("target", 6)
+    cluster.produce_many("source", range(40), key=str)
+    status, _, err = transfer()
+    assert (status, cluster.values("target")) == (1, []) and "--any-partition" in err
+    assert transfer("--any-partition")[0] == 0
+    cluster.produce_many("target", range(40), key=str)
+    assert (len(cluster.values("target")), len(placements(cluster, "target"))) == (80, 40)
+
+
+@pytest.mark.parametrize("count, key, flags", [(6, None, []), (3, str, []), (6, str, ["--keep-partitions"])])
+def test_partitions_are_kept_without_keys_with_the_same_count_or_on_request(cluster, transfer, count, key, flags):
+    cluster.create_topic("target", count)
+    for partition in range(3):
+        cluster.produce_many("source", range(10), key=key, partition=partition)
+    assert transfer(*flags)[0] == 0
+    assert placements(cluster, "target") == placements(cluster, "source")
+
+
+def test_copy_of_one_partition_does_not_split_a_key(cluster, kiel_cli):
+    cluster.create_topic("source", 3)
+    cluster.create_topic("target", 2)
+    cluster.produce_many("source", range(40), key=str)
+    status, _, err = kiel_cli(cluster, "copy", "source", "target", "-p", 0)
+    assert status == 1 and "the source has 3" in err
+
+
+@pytest.mark.parametrize("partitioner", ["java", "librdkafka"])
+def test_part_of_a_dump_is_restored_to_its_own_topic(cluster, kiel_cli, partitioner):
+    cluster.create_topic("orders", 3)
+    lines = b"".join(b"%d:1\n" % number for number in range(40))
+    kiel_cli(cluster, "produce", "orders", "-K:", "--partitioner", partitioner, data=lines)
+    dump = kiel_cli(cluster, "consume", "orders", "-e", "-p", 0, "--format", "json")[1]
+    assert dump and kiel_cli(cluster, "produce", "orders", "--restore", data=dump.encode())[0] == 0
+    assert len(placements(cluster, "orders")) == 40
+
+
+def test_add_partitions_explains_the_delay_and_the_moved_keys(cluster, kiel_cli):
+    cluster.create_topic("orders")
+    status, _, err = kiel_cli(cluster, "topics", "add-partitions", "orders", 2, "--yes")
+    assert status == 0 and "five minutes" in err and "move to another partition" in err
 
 
 def test_errors_name_the_cluster(cluster, kiel_cli):
