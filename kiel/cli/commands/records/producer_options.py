@@ -25,6 +25,11 @@ def add_to(parser: OptionGroup) -> None:
         help="partition copied or restored records by key instead of preserving their partition",
     )
     parser.add_argument(
+        "--keep-partitions",
+        action="store_true",
+        help="preserve the partition of copied or restored records even if their key hashes to another one",
+    )
+    parser.add_argument(
         "--partitioner",
         choices=sorted(PARTITIONERS),
         help="key hash: murmur2 as in java (default), or CRC32 as in librdkafka, kcat and confluent-kafka",
@@ -33,6 +38,8 @@ def add_to(parser: OptionGroup) -> None:
 
 def create_producer(args: argparse.Namespace, client_settings: dict[str, Any], is_copy: bool) -> Producer:
     """Return a Producer of raw bytes. `is_copy` means that the records come from a topic or its dump."""
+    if args.any_partition and args.keep_partitions:
+        raise ConfigurationError("pass either --any-partition or --keep-partitions, not both")
     producer_settings = dict(client_settings)
     producer_settings["compression"] = None if args.compression == "none" else args.compression
     if is_copy:
