@@ -76,6 +76,10 @@ class Table[K = str, V = Any](DictProxy[K, V]):
                                                    repaired
     ============================================== =====================================================================
 
+    A key that cannot be decoded is an invalid key, which iteration returns as bytes. While there is one, a lookup of
+    any missing key raises too. With the default `key_deserializer`, that error's ``record`` has the deserialized value
+    if it is valid.
+
     An unhashable key, such as a dict, makes ``connect()``, ``wait_for()`` and ``catch_up()`` raise
     ``ConfigurationError``.
 
@@ -163,7 +167,7 @@ class Table[K = str, V = Any](DictProxy[K, V]):
         ``stale_ms``         The time since the table last had every record, or None before the load. With default
                              settings it is normally below 2,000. It grows while a transaction is open
         ``skipped``          The number of invalid records that the table has read
-        ``invalid_values``   The number of keys whose lookup raises now
+        ``invalid_values``   The number of keys whose latest value cannot be deserialized
         ``undecodable_keys`` The number of keys that cannot be decoded, and have no tombstone
         ``error``            Why the table is not following its topic, such as an outage or a slow callback, or None
         ==================== ===========================================================================================

@@ -12,7 +12,7 @@ from typing import Any
 
 from kiel.exc import ConfigurationError, DeserializationError
 from kiel.protocol.records import Record
-from kiel.table.invalid_records import PartlyInvalid, for_storage
+from kiel.table.invalid_records import PartlyInvalid, for_storage, for_undecodable_key
 
 # (key, old value, new value). None means that the key is absent or invalid.
 type Change[K, V] = tuple[K, V | None, V | None]
@@ -40,7 +40,7 @@ def _partition(origin: int) -> int:
 class Contents[K, V]:
     """``values`` has the valid values, and ``invalid`` the error of each key whose winner cannot be deserialized.
 
-    ``undecodable`` is {(partition, raw key): offset} for the keys that cannot be decoded, and have no tombstone.
+    ``undecodable`` is {raw key: {partition: error}} for the keys that cannot be decoded, and have no tombstone.
 
     :param decodes_keys: whether keys arrive as bytes, to be decoded as UTF-8
     :param on_invalid: called with a Record whose key or value is unusable, and the reason
@@ -57,7 +57,7 @@ class Contents[K, V]:
     ) -> None:
         self.values: dict[K, V] = {}
         self.invalid: dict[K, DeserializationError] = {}
-        self.undecodable: dict[tuple[int, bytes], int] = {}
+        self.undecodable: dict[bytes, dict[int, DeserializationError]] = {}
         # Set by the first key that cannot be hashed
         self.key_error: ConfigurationError | None = None
         self._decodes_keys = decodes_keys
@@ -72,7 +72,9 @@ class Contents[K, V]:
     @property
     def view(self) -> Mapping[K, V]:
         """What the table serves. Without invalid keys, a lookup runs no Python code."""
-        return PartlyInvalid(self.values, self.invalid) if self.invalid else self.values
+        if self.invalid or self.undecodable:
+            return PartlyInvalid(self.values, self.invalid, self.undecodable)
+        return self.values
 
     def apply(self, records: Iterable[Record], now: float, changes: list[Change[K, V]] | None = None) -> None:
         """Store the records, and append the changes to `changes`.
@@ -134,21 +136,33 @@ class Contents[K, V]:
     def _reject_missing_key(self, record: Record) -> None:
         error = record.value
         if isinstance(error, DeserializationError) and error.record.key is not None:
-            self._reject_undecodable(error.record, "its key is invalid: %s" % error)
+            self._reject_undecodable(error, "its key is invalid: %s" % error)
         else:
             self._on_invalid(record, "it has no key")
 
-    def _reject_undecodable(self, raw: Record, reason: str) -> None:
+    def _reject_undecodable(self, error: DeserializationError, reason: str) -> None:
         """It may have been meant to replace any value. Only a tombstone with the same bytes withdraws it."""
-        if raw.value is None:
-            self.undecodable.pop((raw.partition, raw.key), None)
+        record = error.record
+        if record.value is None:
+            self._withdraw_undecodable(record.key, record.partition)
         else:
-            self.undecodable[raw.partition, raw.key] = raw.offset
-        self._on_invalid(raw, reason)
+            self.undecodable.setdefault(record.key, {})[record.partition] = for_undecodable_key(error)
+            if len(self.undecodable) == 1:
+                self._on_view_change()
+        self._on_invalid(record, reason)
+
+    def _withdraw_undecodable(self, key: bytes, partition: int) -> None:
+        errors = self.undecodable.get(key, {})
+        if errors.pop(partition, None) is not None and not errors:
+            del self.undecodable[key]
+            if not self.undecodable:
+                self._on_view_change()
 
     def _reject_key(self, record: Record, error: Exception) -> None:
         if self._decodes_keys:
-            self._reject_undecodable(record, "its key is not UTF-8; set key_deserializer")
+            if isinstance(record.value, DeserializationError):
+                record = record.value.record
+            self._reject_undecodable(DeserializationError(record, error), "its key is not UTF-8; set key_deserializer")
             return
         self._on_invalid(record, "its key cannot be hashed")
         if self.key_error is None:
@@ -222,9 +236,10 @@ class Contents[K, V]:
 
     def expire_undecodable(self, starts: dict[int, int]) -> Iterator[None]:
         """Remove, in steps, the undecodable keys whose records precede {partition: log start offset}."""
-        for partition, key in list(self.undecodable):
-            if self.undecodable[partition, key] < starts.get(partition, 0):
-                del self.undecodable[partition, key]
+        for key in list(self.undecodable):
+            for partition, error in list(self.undecodable[key].items()):
+                if error.record.offset < starts.get(partition, 0):
+                    self._withdraw_undecodable(key, partition)
             yield None
 
     def has_tombstones_before(self, time: float) -> bool:

@@ -50,6 +50,23 @@ def assert_invalid(table, key):
         assert raised.value.record.key == key.encode()
 
 
+def assert_incomplete(table, keys):
+    assert (list(table), len(table)) == (keys, len(keys))
+    reads = [
+        lambda: table["absent"],
+        lambda: table.get("absent"),
+        lambda: "absent" in table,
+        lambda: next(iter(table.items())),
+        lambda: list(table.values()),
+        lambda: table == {},
+        table.copy,
+    ]
+    for read in reads:
+        with pytest.raises(kiel.DeserializationError, match="incomplete.*key_deserializer") as raised:
+            read()
+        assert raised.value.record.key == b"\xff"
+
+
 @deserializers
 def test_key_raises_until_a_valid_record_or_tombstone_replaces_it(cluster, logbook, options):
     async def main():
@@ -112,7 +129,7 @@ def test_latest_record_decides_for_a_key_in_several_partitions(cluster, logbook)
 
 
 @deserializers
-def test_undecodable_key_is_counted_until_its_tombstone(cluster, logbook, options):
+def test_undecodable_key_makes_the_table_incomplete_until_its_tombstone(cluster, logbook, options):
     async def main():
         write(cluster, tea=1)
         cluster.produce("events", 2)
@@ -121,10 +138,41 @@ def test_undecodable_key_is_counted_until_its_tombstone(cluster, logbook, option
             cluster.produce("events", 3, key=b"\xff")
             await table.catch_up()
             assert table.health()["undecodable_keys"] == 1
-            assert (table, check_health([table])["problems"]) == ({"tea": 1}, [])
+            assert (table["tea"], check_health([table])["problems"]) == (1, [])
+            assert_incomplete(table, [b"\xff", "tea"])
             cluster.produce("events", None, key=b"\xff")
             await table.catch_up()
-            assert table.health()["undecodable_keys"] == 0
+            assert (table, table.get("absent"), table.health()["undecodable_keys"]) == ({"tea": 1}, None, 0)
+            assert type(table.__getitem__.__self__) is dict
+
+    run(main())
+    logbook.expect("the Table skips")
+
+
+@deserializers
+def test_loaded_undecodable_key_needs_a_tombstone_in_each_partition(cluster, logbook, options):
+    async def main():
+        cluster.create_topic("moved", 2)
+        cluster.produce("moved", 1, key=b"\xff", partition=0)
+        write_invalid(cluster, b"\xff", "moved", partition=1)
+        async with kiel.Table(cluster.brokers, "moved", **options) as table:
+            for partition in 0, 1:
+                assert_incomplete(table, [b"\xff"])
+                cluster.produce("moved", None, key=b"\xff", partition=partition)
+                await table.catch_up()
+            assert table == {}
+
+    run(main())
+    logbook.expect("the Table skips")
+
+
+def test_key_deserializer_ignores_a_key_by_returning_none(cluster, logbook):
+    async def main():
+        write(cluster, tea=1)
+        cluster.produce("events", 2, key=b"\xff")
+        options = {"key_deserializer": lambda key: key.decode() if key.isascii() else None}
+        async with kiel.Table(cluster.brokers, "events", **options) as table:
+            assert (table, table.get("absent")) == ({"tea": 1}, None)
 
     run(main())
     logbook.expect("the Table skips")

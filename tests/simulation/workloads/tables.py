@@ -178,7 +178,11 @@ class Application:
 
     def _look(self):
         """Record and return the table's contents."""
-        contents = {key: self._read(key) for key in self._table}
+        contents = {key: self._read(key) for key in self._table if isinstance(key, str)}
+        if len(contents) < len(self._table):
+            with contextlib.suppress(kiel.DeserializationError):
+                self._table.get("absent")
+                self._world.history.violate("incomplete load served", f"{self._process.name} has an undecodable key")
         snapshots = self._reader.snapshots
         if not snapshots or snapshots[-1].contents != contents:
             self._process.log(f"sees {contents}")
