@@ -6,7 +6,7 @@ import os
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, Literal, Self
 lazy from datetime import datetime
 
@@ -24,6 +24,7 @@ from kiel.serde import interface as serde_interface
 from kiel.serde.keys import encode_key
 from kiel.serde.record_serialization import from_json, serialized, to_json
 from kiel.serde.serde_arguments import check_deserializer, check_serializer
+from kiel.testing import handler_errors
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.state.errors import ApiError
 lazy import kiel
@@ -236,15 +237,17 @@ class ClusterHelpers:
         """Return a Future that resolves once a consumer group has committed all ``records()`` of some topics.
 
         :param topics: a name or a list. Topics are checked in order, so list retry topics after their source
-        :raises DeadlineError: the group still lags after `timeout_ms`, or a topic still does not exist
+        :raises DeadlineError: the group still lags after `timeout_ms`, or a topic still does not exist. The message
+            includes the exceptions that the group's consumers in this process are retrying
         """
         wait: CatchUpWait = CatchUpWait(group, topics, timeout_ms)
         result: Future[None] = Future()
 
         @gen.coroutine
         def poll() -> Any:
-            while not result.done() and not (yield self._submit(wait.is_over)):
-                yield gen.sleep(POLL_SECONDS)
+            with _with_handler_errors(group):
+                while not result.done() and not (yield self._submit(wait.is_over)):
+                    yield gen.sleep(POLL_SECONDS)
 
         poll().add_done_callback(lambda ended: futures.pass_on(ended, result))
         return result
@@ -254,8 +257,18 @@ class ClusterHelpers:
         if isinstance(self._executor, InlineExecutor):
             raise UsageError("wait_until_caught_up() would block a cluster with threaded=False; await caught_up()")
         wait = CatchUpWait(group, topics, timeout_ms)
-        while not self._call(wait.is_over):
-            time.sleep(POLL_SECONDS)
+        with _with_handler_errors(group):
+            while not self._call(wait.is_over):
+                time.sleep(POLL_SECONDS)
+
+
+@contextmanager
+def _with_handler_errors(group: str) -> Iterator[None]:
+    try:
+        yield
+    except DeadlineError as error:
+        error.args = ("\n".join([str(error), *handler_errors.describe(group)]),)
+        raise
 
 
 class CatchUpWait:
@@ -354,7 +367,9 @@ def _decoder(deserializer: Callable[[bytes], Any] | None, is_key: bool) -> Calla
         except serde_interface.NotReady, SchemaError:
             raise
         except Exception as error:
-            raise DeserializationError(record, error)
+            failure = DeserializationError(record, error)
+            failure.args = ("%s; pass %s=bytes to read the raw data" % (failure, name),)
+            raise failure from error
         return awaitable_results.refuse_awaitable(name, result)
 
     return decode

@@ -2,11 +2,12 @@ import threading
 
 import pytest
 from tornado import gen
+from tornado.ioloop import IOLoop
 
 import kiel
 from kiel.testing import EmbeddedCluster
 from tests.support.loop import on_loop
-from tests.support.waiting import failure
+from tests.support.waiting import failure, until
 
 pytestmark = pytest.mark.embedded
 
@@ -50,8 +51,38 @@ def test_undecodable_value_raises_deserialization_error():
     with EmbeddedCluster() as cluster:
         cluster.produce("events", b"\xff", serializer=bytes)
         assert cluster.values("events", bytes) == [b"\xff"]
-        with pytest.raises(kiel.DeserializationError, match=r"events\[0\] at offset 0"):
-            cluster.values("events")
+        for read in cluster.values, cluster.records:
+            with pytest.raises(kiel.DeserializationError, match=r"events\[0\] at offset 0.*pass deserializer=bytes"):
+                read("events")
+
+
+@pytest.mark.parametrize("is_blocking", [False, True])
+@pytest.mark.parametrize("way", ["process", "loop", "deserializer"])
+@on_loop()
+def test_catch_up_timeout_names_the_exception_that_stalls_the_group(logbook, way, is_blocking):
+    def fail(_):
+        raise ConnectionError("no database")
+
+    with EmbeddedCluster() as cluster:
+        cluster.create_topic("events")
+        cluster.produce("events", 1)
+        options = {"deserializer": fail} if way == "deserializer" else {}
+        consumer = kiel.ManagedConsumer(cluster.brokers, "readers", ["events"], **options)
+        yield consumer.connect()
+        running = consumer.process(fail) if way == "process" else kiel.consume_until_closed(consumer, "events", fail)
+        running = gen.convert_yielded(running)
+        yield until(lambda: "no database" in str(consumer.health()))
+        for group in "readers", "others":
+            if is_blocking:
+                waiting = IOLoop.current().run_in_executor(None, cluster.wait_until_caught_up, group, "events", 30)
+            else:
+                waiting = cluster.caught_up(group, "events", 30)
+            error = yield failure(waiting)
+            assert isinstance(error, kiel.DeadlineError)
+            assert ("ConnectionError: no database" in str(error)) == (group == "readers")
+        yield consumer.close()
+        yield running
+    logbook.allow("no database")
 
 
 def test_wait_until_caught_up_timeout_names_the_missing_topic_or_offset():
