@@ -11,12 +11,22 @@ RUNNING, RETURNED, CANCELLED, FAILED = "running", "returned", "cancelled", "fail
 
 
 class TaskWatch:
-    __slots__ = "_task", "_outcome"
+    """``waiters`` is None until ``note_waiters`` is called."""
+
+    __slots__ = "_task", "_outcome", "waiters"
 
     def __init__(self, task: asyncio.Task[Any]) -> None:
         self._task = weakref.ref(task)
         self._outcome = CANCELLED  # of a task that is destroyed while it is pending
+        self.waiters: list[TaskWatch] | None = None
         task.add_done_callback(self._note_end)
+
+    def note_waiters(self) -> None:
+        """Remember the tasks that await this one now, and so get its result."""
+        task = self._task()
+        graph = None if task is None else asyncio.capture_call_graph(task, limit=0)
+        futures = [] if graph is None else [each.future for each in graph.awaited_by]
+        self.waiters = [_watch(each) for each in futures if isinstance(each, asyncio.Task)]
 
     @property
     def state(self) -> str:
@@ -44,8 +54,10 @@ def current() -> TaskWatch | None:
         task = asyncio.current_task()
     except RuntimeError:
         return None
-    if task is None:
-        return None
+    return None if task is None else _watch(task)
+
+
+def _watch(task: asyncio.Task[Any]) -> TaskWatch:
     watch = _watches.get(task)
     if watch is None:
         watch = _watches[task] = TaskWatch(task)

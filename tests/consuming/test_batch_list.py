@@ -75,7 +75,7 @@ def test_use_of_whole_list_takes_every_record(use, after_any):
     assert not after_any or any(batch)
     result = use(batch)
     assert result == VALUES and type(result) is list
-    assert offer.unread is None and offer.untaken(remove=True) == []
+    assert offer.unread is None and not offer.untaken()
 
 
 def test_executemany_takes_every_record():
@@ -84,7 +84,7 @@ def test_executemany_takes_every_record():
     database.execute("create table t (x)")
     assert database.executemany("insert into t values (?)", batch).rowcount == 2
     database.close()
-    assert offer.unread is None and offer.untaken(remove=True) == []
+    assert offer.unread is None and not offer.untaken()
 
 
 @pytest.mark.parametrize(
@@ -99,7 +99,7 @@ def test_executemany_takes_every_record():
 )
 def test_compiled_code_sees_every_record(use):
     offer, batch = offered()
-    assert use(batch) == VALUES and offer.untaken(remove=True) == []
+    assert use(batch) == VALUES and not offer.untaken()
 
 
 @pytest.mark.parametrize(
@@ -111,19 +111,19 @@ def test_look_receives_batch_but_does_not_hide_partial_pass(look):
     assert look(batch) and offer.unread is None
     take(batch, 4)
     look(batch)
-    assert offer.untaken(remove=True) == [4] and batch == VALUES[:4]
+    assert offer.untaken() == {4: 14} and batch == VALUES
 
 
 def test_first_and_last_record_are_not_a_pass():
     offer, batch = offered([1, 2])
     assert (batch[0], batch[-1], take(batch, 1)) == (1, 2, [1])
-    assert offer.untaken(remove=False) == [1]
+    assert list(offer.untaken()) == [1]
 
 
 def test_pass_by_index_is_not_undone_by_any():
     offer, batch = offered()
     assert [batch[index] for index in range(5)] and any(batch)
-    assert offer.untaken(remove=False) == []
+    assert not offer.untaken()
 
 
 def test_repr_does_not_receive_batch():
@@ -131,12 +131,22 @@ def test_repr_does_not_receive_batch():
     assert repr(batch) == repr(VALUES) and offer.unread is not None
 
 
-def test_running_loop_loses_untaken_records():
+@pytest.mark.parametrize("begin", [iter, reversed, enumerate, lambda batch: (each for each in batch)])
+@pytest.mark.parametrize("count", [0, 2])
+def test_loop_has_stopped_only_once_its_iterator_is_gone(begin, count):
+    offer, batch = offered()
+    running = begin(batch)
+    take(running, count)
+    assert not offer.untaken() and len(offer.unreached()) == 5 - count
+    del running
+    assert len(offer.untaken()) == 5 - count and batch == VALUES
+
+
+def test_running_loop_keeps_batch_although_a_later_one_has_stopped():
     offer, batch = offered()
     running = iter(batch)
-    take(running, 2)
-    assert offer.untaken(remove=True) == [2, 3, 4]
-    assert list(running) == [] and batch == [10, 11]
+    assert any(batch) and not offer.untaken()
+    assert list(running) == VALUES
 
 
 @pytest.mark.parametrize(
@@ -152,24 +162,22 @@ def test_running_loop_loses_untaken_records():
 def test_reordered_list_reports_records_in_delivery_order(reorder):
     offer, batch = offered()
     taken = take(reorder(batch), 2)
-    assert [VALUES[each] for each in offer.untaken(remove=True)] == sorted(set(VALUES) - set(taken))
-    assert sorted(batch) == sorted(taken)
+    assert list(offer.untaken().items()) == [each for each in enumerate(VALUES) if each[1] not in taken]
+    assert sorted(batch) == VALUES
 
 
 def test_added_items_stay_and_removed_records_count_as_taken():
     offer, batch = offered()
     batch.remove(13)
     batch.append("own")
-    running = iter(batch)
-    take(running, 2)
-    assert offer.untaken(remove=True) == [2, 4]
-    assert list(running) == ["own"]
+    take(batch, 2)
+    assert offer.untaken() == {2: 12, 4: 14} and batch == [10, 11, 12, 14, "own"]
 
 
 def test_records_that_compiled_code_removes_count_as_taken():
     offer, batch = offered()
     assert any(batch) and heapq.heappop(batch) == 10
-    assert offer.untaken(remove=True) == []
+    assert not offer.untaken()
 
 
 def test_first_list_to_be_used_keeps_the_records():
@@ -177,7 +185,7 @@ def test_first_list_to_be_used_keeps_the_records():
     second = offer.new_list(VALUES)
     assert second and msgspec.json.encode(first) == b"[]"
     assert list(first) == [] and take(second, 1) == [10]
-    assert offer.untaken(remove=False) == [1, 2, 3, 4]
+    assert list(offer.untaken()) == [1, 2, 3, 4]
 
 
 def test_loop_runs_no_python_code_per_record():

@@ -21,7 +21,7 @@ def next_records(consumer):
 
 @pytest.mark.parametrize("order", [iter, reversed])
 @scenario()
-async def test_rest_of_partial_pass_keeps_its_locks(queue, order):
+async def test_rest_of_partial_pass_keeps_its_locks(queue, logbook, order):
     consumer = await filled(queue)
     taken = []
     for _ in range(3):
@@ -31,15 +31,18 @@ async def test_rest_of_partial_pass_keeps_its_locks(queue, order):
     assert sorted((each.value, each.delivery_count) for each in taken) == [(value, 1) for value in range(6)]
     assert consumer.metrics()["consumed"][queue.topic][0]["records"] == sum(outcomes(consumer).values()) == 6
     await queue.until_lag(0)
+    (warning,) = logbook.expect("a loop over it stopped early")
+    assert "acknowledge()" in warning
 
 
 @scenario()
-async def test_rejected_record_is_not_delivered_with_the_rest(queue):
+async def test_rejected_record_is_not_delivered_with_the_rest(queue, logbook):
     consumer = await filled(queue)
     records = await next_records(consumer)
     consumer.reject(records[4])
     assert next(iter(records)).value == 0
     assert await consumer.consume() == [1, 2, 3, 5]
+    logbook.expect("the last 4 records")
 
 
 @scenario()
@@ -63,7 +66,22 @@ async def test_batch_of_abandoned_wrapper_is_delivered_again(queue):
 
 
 @scenario()
-async def test_batch_of_other_task_is_refused_while_it_runs_and_released_once_it_is_cancelled(queue):
+async def test_batch_that_is_discarded_unused_three_times_is_refused(queue):
+    consumer = await filled(queue)
+
+    @gen.coroutine
+    def wrapper():
+        return (yield next_records(consumer))
+
+    for _ in range(3):
+        await wrapper()
+    with pytest.raises(kiel.UsageError, match="`if batch:`"):
+        await wrapper()
+    assert await collect(consumer, 6) == [(value, 1) for value in range(6)]
+
+
+@scenario()
+async def test_batch_of_other_task_is_refused_while_it_runs_and_released_once_it_is_cancelled(queue, logbook):
     consumer = await filled(queue)
     has_batch = asyncio.Event()
 
@@ -79,3 +97,4 @@ async def test_batch_of_other_task_is_refused_while_it_runs_and_released_once_it
     task.cancel()
     await asyncio.wait([task])
     assert await collect(consumer, 6) == [(value, 2) for value in range(6)]
+    logbook.expect("was cancelled")

@@ -186,7 +186,7 @@ class OffsetsAttribute:
             if topic in assignment.loops:
                 continue
             is_lost = batch.unread is not None or batch.task_failure is not None
-            untaken = [0] if is_lost else batch.untaken(remove=False)
+            untaken = [0] if is_lost else list(batch.unreached())
             if untaken:
                 _, redelivered = batch.divide(untaken[0], lambda _, offset: offset)
                 positions.setdefault(topic, {}).update(redelivered)

@@ -5,6 +5,7 @@ import contextlib
 import datetime
 import gc
 import itertools
+import threading
 
 import msgspec
 import pytest
@@ -15,9 +16,12 @@ from kiel.runtime import clock
 from kiel.testing import EmbeddedCluster
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import connected, member_of
+from tests.support.waiting import until
 
 ALL = list(range(10))
 LONG_MS = 20000
+STOPPED_LOOP = "a loop over it stopped early"
+CANCELLED_TASK = "the task that received it was cancelled"
 
 
 class Group:
@@ -62,17 +66,78 @@ async def ended(coroutine):
 
 @pytest.mark.parametrize("topic", ["t", None])
 @async_test
-async def test_next_call_delivers_rest_of_partial_pass(topic):
+async def test_next_call_delivers_rest_of_partial_pass(logbook, topic):
     async with member() as group:
         group.consumer.pause("other")
         passes = [take(await group.consumer.consume_records(topic, timeout_ms=LONG_MS), 4) for _ in range(3)]
         assert [[each.value for each in records] for records in passes] == [ALL[:4], ALL[4:8], ALL[8:]]
         assert await group.consumer.consume_records(topic) == []
+        assert group.consumer.metrics()["consumed"]["t"][0]["fetches"] == 1
     assert group.committed == 10
+    (warning,) = logbook.expect(STOPPED_LOOP)
+    assert "last 6 records" in warning and "acknowledge(topic)" in warning
 
 
 @async_test
-async def test_passes_over_sorted_lists_repeat_nothing_and_commit_no_untaken_record():
+async def test_rest_of_stopped_loop_does_not_wait_for_a_long_poll(logbook):
+    async with member(max_wait_time=5000) as group:
+        batch = await group.batch()
+        await asyncio.sleep(1)
+        began = clock.now()
+        for value in ALL[:-1]:
+            assert take(batch, 1) == [value]
+            earlier, batch = batch, await group.batch()
+            assert earlier == ALL[value:]
+        assert batch == [9] and clock.now() - began < 1
+    assert group.committed == 9
+    logbook.expect(STOPPED_LOOP)
+
+
+@pytest.mark.parametrize("change", ["cancel", "max_records", "form", "pause", "deserializer"])
+@async_test
+async def test_rest_is_fetched_again_if_next_call_cannot_deliver_it(logbook, change):
+    async with member() as group:
+        consumer = group.consumer
+        take(await group.batch(), 4)
+        match change:
+            case "cancel":
+                assert group.batch().cancel()
+                assert await group.batch() == ALL[4:]
+            case "max_records":
+                assert await consumer.consume("t", max_records=2, timeout_ms=LONG_MS) == [4, 5]
+            case "form":
+                assert [each.offset for each in await consumer.consume_records("t", timeout_ms=LONG_MS)] == ALL[4:]
+            case "pause":
+                consumer.pause("t")
+                assert await consumer.consume("t") == []
+                consumer.resume("t")
+                assert await group.batch() == ALL[4:]
+            case "deserializer":
+                consumer.deserializer = float
+                assert repr((await group.batch())[0]) == "4.0"
+    assert group.committed == 4
+    logbook.expect(STOPPED_LOOP)
+
+
+@async_test
+async def test_stopped_backward_loop_acknowledges_the_partitions_that_it_has_finished(logbook):
+    with EmbeddedCluster(threaded=False) as cluster:
+        cluster.create_topic("t", partitions=2)
+        for partition in 0, 1:
+            cluster.produce_many("t", range(3), partition=partition)
+        async with kiel.SingleConsumer(cluster.brokers, auto_offset_reset="earliest") as consumer:
+            batch = await consumer.consume_records("t", timeout_ms=LONG_MS)
+            assert len(batch) == 6
+            take(reversed(batch), 4)
+            assert await consumer.consume_records("t") == batch[:2]
+            assert consumer.acknowledged == {"t": {batch[-1].partition: 3}}
+            assert await consumer.consume_records("t") == []
+            assert consumer.acknowledged == {"t": {0: 3, 1: 3}}
+    logbook.expect(STOPPED_LOOP)
+
+
+@async_test
+async def test_passes_over_sorted_lists_repeat_nothing_and_commit_no_untaken_record(logbook):
     async with member() as group:
         taken = []
         while len(taken) < 10:
@@ -83,15 +148,17 @@ async def test_passes_over_sorted_lists_repeat_nothing_and_commit_no_untaken_rec
         assert sorted(taken) == ALL and await group.consumer.consume("t") == []
         group.consumer.acknowledge("t")
     assert group.committed == 10
+    logbook.expect(STOPPED_LOOP)
 
 
 @async_test
-async def test_seek_redelivers_records_that_were_taken_out_of_order():
+async def test_seek_redelivers_records_that_were_taken_out_of_order(logbook):
     async with member() as group:
         take(reversed(await group.batch()), 2)
         assert await group.batch() == ALL[:8]
         group.consumer.seek("t", 0, 0)
         assert await group.batch() == ALL
+    logbook.expect(STOPPED_LOOP)
 
 
 @pytest.mark.parametrize("topic, committed", [("t", 10), (None, 4)])
@@ -106,16 +173,35 @@ async def test_only_acknowledge_with_topic_covers_whole_batch(topic, committed):
 
 
 @async_test
-async def test_acknowledging_close_commits_taken_records_and_ends_loop():
+async def test_acknowledging_close_commits_only_what_a_running_loop_has_reached():
     async with member() as group:
         running = iter(await group.batch())
         take(running, 4)
         await group.consumer.close(acknowledge=True)
-        assert list(running) == [] and group.committed == 4
+        assert list(running) == ALL[4:] and group.committed == 4
 
 
 @async_test
-async def test_rebalance_after_partial_pass_loses_and_repeats_nothing():
+async def test_loop_in_a_thread_keeps_its_batch():
+    async with member() as group:
+        has_begun = threading.Event()
+        may_continue = threading.Event()
+
+        def work(batch):
+            return [value for value in batch if has_begun.set() or may_continue.wait()]
+
+        running = asyncio.get_running_loop().run_in_executor(None, work, await group.batch())
+        try:
+            await until(has_begun.is_set)
+            assert await group.consumer.consume("t") == []
+        finally:
+            may_continue.set()
+        assert await running == ALL
+    assert group.committed == 10
+
+
+@async_test
+async def test_rebalance_after_partial_pass_loses_and_repeats_nothing(logbook):
     async with member() as group:
         taken = take(await group.batch(), 4)
         other = await member_of(group.cluster, topics=["t", "other"])
@@ -126,10 +212,11 @@ async def test_rebalance_after_partial_pass_loses_and_repeats_nothing():
             taken += itertools.chain(*await asyncio.gather(group.consumer.consume("t"), other.consume("t")))
         await other.close()
         assert taken == ALL and clock.now() - began < 20
+    logbook.expect(STOPPED_LOOP)
 
 
 @async_test
-async def test_transaction_commits_only_taken_records():
+async def test_transaction_commits_only_taken_records(logbook):
     async with member(autocommit=False) as group:
         async with await connected(kiel.Producer(group.cluster.brokers, transactional_id="id")) as producer:
             for value in await group.batch():
@@ -141,11 +228,12 @@ async def test_transaction_commits_only_taken_records():
             async with producer.transaction(group.consumer):
                 assert msgspec.json.decode(msgspec.json.encode(await group.batch())) == ALL[4:]
             assert group.committed == 10
+    logbook.expect(STOPPED_LOOP)
 
 
 @pytest.mark.parametrize("count", [4, 10])
 @async_test
-async def test_cancelled_task_does_not_repeat_records_committed_with_explicit_offsets(count):
+async def test_cancelled_task_does_not_repeat_records_committed_with_explicit_offsets(logbook, count):
     async with member(autocommit=False) as group:
         async with await connected(kiel.Producer(group.cluster.brokers, transactional_id="id")) as producer:
 
@@ -161,6 +249,8 @@ async def test_cancelled_task_does_not_repeat_records_committed_with_explicit_of
             assert group.committed == count
             assert await group.consumer.consume("t", timeout_ms=LONG_MS if ALL[count:] else 200) == ALL[count:]
             assert group.consumer.acknowledged["t"] == {0: count}
+    if ALL[count:]:
+        logbook.expect(CANCELLED_TASK)
 
 
 @async_test
@@ -229,11 +319,13 @@ async def test_shutdown_waits_for_batch_in_compiled_code():
 
 
 @async_test
-async def test_batch_that_only_compiled_code_sees_behind_wrapper_is_reported(logbook):
+async def test_batch_that_only_compiled_code_sees_behind_wrapper_is_refused():
     async with member() as group:
-        for _ in range(8):
+        for _ in range(3):
             msgspec.json.encode(await group.wrapped())
-        assert len(logbook.expect("`if batch:`")) == 1
+        with pytest.raises(kiel.UsageError, match="`if batch:`"):
+            await group.wrapped()
+        assert await group.wrapped() == ALL
 
 
 @async_test
@@ -259,13 +351,56 @@ async def test_batch_of_dead_task_is_delivered_again(logbook, error, in_thread):
 
         await ended(work())
         assert await group.batch() == ALL
-        if error is OSError:
-            logbook.expect("the task that received it has failed")
+        (warning,) = logbook.expect("the task that received it has failed" if error is OSError else CANCELLED_TASK)
+        assert "acknowledge(topic)" in warning
+
+
+@pytest.mark.parametrize("is_prefetched", [False, True])
+@async_test
+async def test_batch_of_failed_task_is_delivered_again_although_a_wrapper_task_read_it(logbook, is_prefetched):
+    async with member() as group:
+
+        async def wrapper():
+            batch = await group.batch()
+            assert batch
+            return batch
+
+        async def work():
+            call = asyncio.create_task(wrapper())
+            while is_prefetched and not call.done():
+                await asyncio.sleep(0.1)
+            assert list(await call) == ALL
+            raise OSError
+
+        await ended(work())
+        assert await group.batch() == ALL
+        logbook.expect("the task that received it has failed")
+
+
+@async_test
+async def test_gen_coroutine_decides_about_failure_of_its_worker():
+    async with member() as group:
+        batches = asyncio.Queue()
+
+        async def work():
+            assert list(await batches.get()) == ALL
+            raise OSError
+
+        @gen.coroutine
+        def loop():
+            yield gen.moment
+            batches.put_nowait((yield group.batch()))
+            yield worker
+            return (yield group.consumer.consume("t"))
+
+        worker = asyncio.gather(work(), return_exceptions=True)
+        assert await loop() == []
+    assert group.committed == 10
 
 
 @pytest.mark.parametrize("stop", [0, 1, 6])
 @async_test
-async def test_record_of_cancelled_async_for_is_delivered_again(monkeypatch, stop):
+async def test_record_of_cancelled_async_for_is_delivered_again(logbook, monkeypatch, stop):
     # An iterator then takes most records from a cursor.
     monkeypatch.setattr(kiel.constants, "SLICE_SECONDS", 2.0)
     async with member() as group:
@@ -280,6 +415,7 @@ async def test_record_of_cancelled_async_for_is_delivered_again(monkeypatch, sto
         async for record in records:
             assert record.value == stop
             break
+    logbook.expect(CANCELLED_TASK)
 
 
 @async_test
@@ -359,8 +495,8 @@ async def test_task_may_pass_a_wrappers_batch_on_to_a_child(gathers):
 
 
 @async_test
-async def test_iterator_that_is_kept_for_later_is_reported(logbook):
+async def test_iterator_that_is_kept_for_later_keeps_its_batch():
     async with member() as group:
-        kept = [map(int, await group.batch()) for _ in range(3)]
+        kept = [map(int, await group.batch()), map(int, await group.consumer.consume("t"))]
         assert list(itertools.chain(*kept)) == ALL
-        assert len(logbook.expect("build it from list")) == 1
+    assert group.committed == 10

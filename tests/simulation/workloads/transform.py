@@ -34,7 +34,7 @@ INSIDE = "consumes inside the transaction"
 BEFORE = "consumes before the transaction"
 SEND_OFFSETS = "calls send_offsets() at the start and at the end"
 EXPLICIT = "sends explicit offsets, and restarts after a failure"
-TASK_PER_TOPIC = "has a task per topic, which consumes inside the transaction"
+TASK_PER_TOPIC = "has a task per topic, which consumes inside the transaction and names its topic"
 NAMED_TOPICS = "has a task per topic, which consumes before the transaction and names its topic"
 WAYS = (INSIDE, INSIDE, BEFORE, BEFORE, SEND_OFFSETS, EXPLICIT, TASK_PER_TOPIC, NAMED_TOPICS)
 
@@ -155,7 +155,7 @@ class Transformer:
                 return True
             await self._maybe_remove(topic, REMOVED_BEFORE)
         arguments = () if self._way in (SEND_OFFSETS, EXPLICIT) else (self._consumer,)
-        options = dict(topics=[topic]) if self._way == NAMED_TOPICS else {}
+        options = dict(topics=[topic]) if self._way in (TASK_PER_TOPIC, NAMED_TOPICS) else {}
         async with self._lock:
             try:
                 body = functools.partial(self._copy, topic, records)
