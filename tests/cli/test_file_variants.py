@@ -164,7 +164,7 @@ def test_csv_without_a_header_is_sent_only_with_column_names(kiel_cluster, kiel_
     status, out, _ = kiel_cli(kiel_cluster, "produce", "people", path, "--columns", "id, name")
     assert status == 0 and "no header, columns: id, name" in out
     assert kiel_cluster.values("people") == [{"id": "1", "name": "Ann"}, {"id": "2", "name": "Bob"}]
-    out = kiel_cli(kiel_cluster, "produce", "people", path, "--columns", "id,name", "--json")[1]
+    out = kiel_cli(kiel_cluster, "produce", "people", path, "--columns", "id,name", "--header-line", 0, "--json")[1]
     assert json.loads(out)["columns"] == ["id", "name"]
 
 

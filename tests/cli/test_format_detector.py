@@ -462,6 +462,13 @@ def test_columns_option_sends_every_row(text):
     assert read(text, columns=["id", "name"], key="id")[1] == [b"1", b"2"]
 
 
+def test_columns_option_questions_a_title():
+    text = "People,\n1,Ann\n"
+    assert "--header-line 1 if it is a title" in error_message(text, columns=["id", "name"])
+    assert documents(text, columns=["id", "name"], header=1) == [ANN]
+    assert documents(text, columns=["id", "name"], header=0) == [{"id": "People", "name": ""}, ANN]
+
+
 def test_columns_option_accepts_one_column_a_multiline_cell_and_no_rows():
     assert documents("a;b\nc\n", columns=["id"]) == [{"id": "a;b"}, {"id": "c"}]
     assert documents('1;"A\nnn"\n', columns=["id", "name"]) == [{"id": "1", "name": "A\nnn"}]
@@ -520,7 +527,6 @@ def test_oversized_unterminated_line_raises_error_with_line_number(monkeypatch):
         ({"columns": ["a", ""]}, "distinct names"),
         ({"columns": ["a"], "format": "json"}, "--columns requires CSV"),
         ({"columns": ["a"], "restore": True}, "--columns requires CSV"),
-        ({"columns": ["a"], "header": 1}, "without a header"),
     ],
 )
 def test_invalid_or_conflicting_options_are_rejected(settings, message):
