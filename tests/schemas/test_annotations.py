@@ -4,7 +4,7 @@ import dataclasses
 import datetime
 import types
 from decimal import Decimal
-from typing import Annotated, Any, Literal, NewType, NotRequired, TypedDict, Union
+from typing import Annotated, Any, Literal, NamedTuple, NewType, NotRequired, TypedDict, Union
 
 import msgspec
 import pydantic
@@ -74,10 +74,65 @@ async def test_nested_decimal_keeps_its_digits(kiel_registry, registry, annotati
     assert item_of((await decode(JsonSchema(registry, model=model), framed(schema_id, data))).line) == AMOUNT
 
 
-@pytest.mark.parametrize("annotation", [Price, PriceBox])
-def test_number_stays_a_number_where_pydantic_ignores_a_type_argument(annotation):
-    line = Json(base_model("Order", line=annotation))(b'{"line": {"item": %s}}' % str(AMOUNT).encode()).line
-    assert item_of(line) == float(AMOUNT)
+@dataclasses.dataclass
+class Crate[T](Box[T]):
+    pass
+
+
+@dataclasses.dataclass
+class SpecialPriceBox(PriceBox):
+    pass
+
+
+@pydantic.dataclasses.dataclass
+class CheckedPriceBox(Box[Decimal]):
+    pass
+
+
+class PriceModel(pydantic.BaseModel, Box[Decimal]):
+    pass
+
+
+@pytest.mark.parametrize(
+    "annotation", [Price, PriceBox, Crate[Decimal], list[SpecialPriceBox], CheckedPriceBox, PriceModel]
+)
+def test_model_is_refused_if_pydantic_would_ignore_a_type_argument(annotation):
+    with pytest.raises(kiel.ConfigurationError, match="the field item; declare that field again"):
+        Json(base_model("Order", line=annotation))
+
+
+@dataclasses.dataclass
+class Redeclared(Box[Decimal]):
+    item: Decimal
+
+
+class PricePage(Page[Decimal]):
+    pass
+
+
+@pytest.mark.parametrize(
+    "define, annotation",
+    [(base_model, Redeclared), (base_model, PricePage), (dataclass, Price), (struct, Crate[Decimal])],
+)
+def test_decimal_of_a_generic_base_keeps_its_digits(define, annotation):
+    line = Json(define("Order", line=annotation))(b'{"line": {"item": %s}}' % str(AMOUNT).encode()).line
+    assert item_of(line) == AMOUNT
+
+
+@pytest.mark.parametrize("annotation", [Crate, Crate[Any]])
+def test_generic_base_without_a_type_is_accepted(annotation):
+    assert Json(base_model("Order", line=annotation))(b'{"line": {"item": 1}}').line.item == 1
+
+
+class Share(NamedTuple):
+    rate: float
+    amount: Decimal
+
+
+@each_library
+def test_decimal_in_a_named_tuple_keeps_its_digits(define):
+    data = b'{"share": [%s, %s]}' % ((str(AMOUNT).encode(),) * 2)
+    assert Json(define("Line", share=Share))(data).share == Share(float(AMOUNT), AMOUNT)
 
 
 @async_test

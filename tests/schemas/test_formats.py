@@ -1,5 +1,6 @@
 """Models, JSON Schema, Protobuf and the formats' arguments."""
 
+import asyncio
 import contextlib
 import datetime
 import enum
@@ -49,7 +50,7 @@ async def test_memory_error_while_decoding_is_not_a_mismatch(registry, monkeypat
 
     schema = record("Order", id="int")
     protobuf = Protobuf(registry, api_pb2.Mixin)
-    monkeypatch.setattr(wire_format, "skip_message_indexes", exhaust)
+    monkeypatch.setattr(wire_format, "read_message_indexes", exhaust)
     for serde, data in (
         (Json(Order), b'{"id": 1}'),
         (Avro(registry, schema, Order), await encode(Avro(registry, schema), {"id": 1})),
@@ -133,15 +134,14 @@ async def test_json_references_are_never_downloaded(kiel_registry, registry, nam
 async def test_nested_protobuf_message_is_framed_with_message_indexes(kiel_registry, registry):
     order = nested_message()
     serde = Protobuf(registry, order, subject="record")
-    assert serde(framed(9, b"\4\2\2")) == order() and kiel_registry.requests() == []
     assert await encode(serde, order(id=1)) == framed(2, b"\4\2\2\x08\1")
     assert kiel_registry.subjects() == {"shop/money.proto": [1], "shop.Events.Order": [2]}
-    header = "__value_schema_id", b"\1" + bytes(16) + b"\4\2\2"
+    header = "__value_schema_id", b"\1" + uuid.UUID(int=2).bytes + b"\4\2\2"
     assert await decode(serde, b"\x08\1", [header]) == order(id=1)
     assert serde.to_json(order(id=1)) == b'{"id": 1}'
-    for data in b"", b"\x08\1", framed(1), framed(-1, b"\0"), framed(1, b"\1"), framed(1, b"\0\x08"):
+    for data in b"", b"\x08\1", framed(2), framed(-1, b"\0"), framed(2, b"\1"), framed(2, b"\4\2\2\x08"):
         with pytest.raises(kiel.SchemaMismatchError):
-            serde(data)
+            await decode(serde, data)
     with pytest.raises(kiel.SchemaMismatchError, match="expected a shop.Events.Order"):
         await encode(serde, {"id": 1})
 
@@ -176,25 +176,36 @@ def delimited(number, data):
         (struct_pb2.Struct, delimited(1, delimited(2, b"\x11\0")), "fields.value.number_value"),
     ],
 )
-def test_protobuf_error_names_field(registry, kind, payload, field):
-    header = "__value_schema_id", b"\1" + bytes(16) + b"\0"
-    for data, headers in (framed(1, b"\0" + payload), None), (payload, [header]):
+@async_test
+async def test_protobuf_error_names_field(registry, kind, payload, field):
+    serde = Protobuf(registry, kind)
+    prefix = await encode(serde, kind())
+    header = "__value_schema_id", prefix
+    for data, headers in (prefix, None), (b"", [header]):
+        assert await decode(serde, data, headers) == kind()
         with pytest.raises(kiel.SchemaMismatchError, match=f"subject orders-value: field {field}: "):
-            Protobuf(registry, kind).decoder("orders", False)(data, headers)
+            await decode(serde, data + payload, headers)
 
 
-@hypothesis.given(strategies.binary(), strategies.integers(0, 200))
-def test_any_protobuf_payload_yields_message_or_error(payload, depth):
-    for _ in range(depth):
-        payload = delimited(1, delimited(6, payload))
-    with contextlib.suppress(kiel.SchemaMismatchError):
-        Protobuf(Registry("http://127.0.0.1:1"), struct_pb2.ListValue)(framed(1, b"\0" + payload))
+def test_any_protobuf_payload_yields_message_or_error(registry):
+    serde = Protobuf(registry, struct_pb2.ListValue)
+    prefix = asyncio.run(encode(serde, struct_pb2.ListValue()))
+    asyncio.run(decode(serde, prefix))
+
+    @hypothesis.given(strategies.binary(), strategies.integers(0, 200))
+    def check(payload, depth):
+        for _ in range(depth):
+            payload = delimited(1, delimited(6, payload))
+        with contextlib.suppress(kiel.SchemaMismatchError):
+            serde(prefix + payload)
+
+    check()
 
 
 @pytest.mark.parametrize("path, data", [([0], b"\0"), ([1], b"\2\2"), ([0, 64], b"\4\0\x80\1")])
-def test_protobuf_message_indexes_are_encoded_and_skipped(path, data):
+def test_protobuf_message_indexes_are_encoded_and_decoded(path, data):
     assert wire_format.message_indexes(path) == data
-    assert wire_format.skip_message_indexes(data + b"\x08", 0) == len(data)
+    assert wire_format.read_message_indexes(data + b"\x08") == (tuple(path), len(data))
 
 
 @pytest.mark.parametrize("module, build", [("fastavro", Avro), ("jsonschema_rs", JsonSchema)])

@@ -9,10 +9,22 @@ import pytest
 
 import kiel
 from kiel.schemas import Avro, JsonSchema, Protobuf, Registry
+from kiel.serde.interface import when_ready
 from tests.schemas import apicurio
 from tests.support import needs
 from tests.support.asyncio_loop import async_test
-from tests.support.schemas import ORDER, TIMESTAMP, decode, encode, framed, nested_message, record
+from tests.support.schema_models import dataclass
+from tests.support.schemas import (
+    ORDER,
+    TIMESTAMP,
+    decode,
+    encode,
+    framed,
+    message_class,
+    nested_message,
+    proto_fields,
+    record,
+)
 
 pytestmark = [
     pytest.mark.release,
@@ -139,6 +151,62 @@ def test_kiel_and_confluent_read_each_others_records_across_schema_versions(kafk
         ] == expected
     # Both clients got the same schema ids.
     assert [each.key()[:5] for each in messages[::2]] == [each.key()[:5] for each in messages[1::2]]
+
+
+# Each of these functions returns a format for Paid, and (serializer, value) of a Paid, an evolved Paid and a Refunded.
+
+
+def avro_events(registry, peer, conf):
+    from confluent_kafka.schema_registry.avro import AvroSerializer
+
+    schemas = [record("a.Paid", id="int"), record("a.Paid", id="int", n=("int", 0)), record("a.Refunded", id="int")]
+    writers = [(AvroSerializer(peer, json.dumps(each), conf=conf), {"id": 1}) for each in schemas]
+    return Avro(registry, model=dataclass("Paid", id=int)), writers
+
+
+def json_events(registry, peer, conf):
+    from confluent_kafka.schema_registry.json_schema import JSONSerializer
+
+    schemas = [{"title": "Paid"}, {"title": "Paid", "properties": {"n": {"type": "integer"}}}, {"title": "Refunded"}]
+    writers = [(JSONSerializer(json.dumps(each), peer, conf=conf), {"id": 1}) for each in schemas]
+    return JsonSchema(registry, model=dataclass("Paid", id=int)), writers
+
+
+def protobuf_events(registry, peer, conf):
+    from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
+
+    def file(*names, **more):
+        fields = proto_fields(id="int32", **more)
+        return 'name: "events.proto" ' + " ".join('message_type { name: "%s" %s }' % (each, fields) for each in names)
+
+    old = file("Paid", "Refunded")
+    new = file("Added", "Refunded", "Paid", n="int32")
+    classes = message_class("shop.Paid", old), message_class("shop.Paid", new), message_class("shop.Refunded", old)
+    return Protobuf(registry, classes[0]), [(ProtobufSerializer(each, peer, conf), each(id=1)) for each in classes]
+
+
+@pytest.mark.parametrize("build", [avro_events, json_events, protobuf_events])
+def test_confluents_evolved_records_are_read_and_its_other_event_types_are_not(url, peer, build):
+    from confluent_kafka.serialization import SerializationContext
+
+    serde, writers = build(Registry(url), peer, {"subject.name.strategy.type": "TOPIC_RECORD"})
+    context = SerializationContext(build.__name__, "value")
+    *paid, refunded = [serialize(value, context) for serialize, value in writers]
+    assert [asyncio.run(decode(serde, each)).id for each in paid] == [1, 1]
+    with pytest.raises((kiel.SchemaError, kiel.SchemaMismatchError), match="Refunded"):
+        asyncio.run(decode(serde, refunded))
+
+
+@async_test
+async def test_json_title_may_change_within_a_subject(url, peer):
+    from confluent_kafka.schema_registry.json_schema import JSONSerializer
+    from confluent_kafka.serialization import SerializationContext
+
+    serde = JsonSchema(Registry(url), {"title": "Payment"})
+    for title in "Payment", "Settled payment":
+        serialize = JSONSerializer(json.dumps({"title": title}), peer, conf={"subject.name.strategy.type": "TOPIC"})
+        data = serialize({"id": 1}, SerializationContext("payments", "value"))
+        assert await when_ready(lambda data=data: serde.decoder("payments", False)(data), 60000) == {"id": 1}
 
 
 @async_test

@@ -181,16 +181,23 @@ def test_to_json_keeps_masks_and_encodings_of_binary_fields(registry):
     assert dumped == {"pub": "/w==", "private": "***", "own": {"data": "ff"}, "encoded": "/w=="}
 
 
-@pytest.mark.parametrize("field", [{"pattern": "("}, {"examples": "abc"}, {"allOf": [{"$ref": "unknown.json"}]}])
+@pytest.mark.parametrize("field", [{"pattern": r"\p{javaLowerCase}"}, {"allOf": [{"$ref": "unknown.json"}]}])
 @async_test
-async def test_uncompilable_json_schema_decodes_unvalidated_and_fails_encoding(kiel_registry, registry, logbook, field):
-    schema = {"properties": {"nick": dict(field, type="integer")}}
-    data = framed(kiel_registry.register("orders-value", schema, "JSON"), b'{"nick": "abc"}')
-    serde = JsonSchema(registry)
-    model = dataclass("User", nick=str)
-    assert [await decode(serde, data), await decode(serde, data)] == [{"nick": "abc"}] * 2
-    assert len(logbook.expect("without validation")) == 1
-    assert await decode(JsonSchema(registry, model=model), data) == model("abc")
-    logbook.expect("without validation")
-    with pytest.raises(kiel.SchemaError, match="cannot compile"):
-        await encode(serde, {"nick": "abc"})
+async def test_uncompilable_json_schema_raises_unless_validation_is_replaced(kiel_registry, registry, field):
+    data = framed(kiel_registry.register("orders-value", {"properties": {"nick": field}}, "JSON"), b'{"nick": "abc"}')
+    for serde in JsonSchema(registry), JsonSchema(registry, model=dataclass("User", nick=str)):
+        with pytest.raises(kiel.SchemaError, match="cannot compile schema id 1.*validate=False"):
+            await decode(serde, data)
+        with pytest.raises(kiel.SchemaError, match="cannot compile"):
+            await encode(serde, {"nick": "abc"})
+    for serde in JsonSchema(registry, validate=False), JsonSchema(registry, {"required": ["nick"]}):
+        assert await decode(serde, data) == {"nick": "abc"}
+
+
+@pytest.mark.parametrize("field", [{"pattern": r"^[\w-.]+$"}, {"examples": "abc", "pattern": r"^\w-\w\.\\?$"}])
+@async_test
+async def test_json_schema_in_javas_dialect_is_validated(kiel_registry, registry, field):
+    schema_id = kiel_registry.register("orders-value", {"properties": {"examples": {"anyOf": [field]}}}, "JSON")
+    assert await decode(JsonSchema(registry), framed(schema_id, b'{"examples": "a-b."}')) == {"examples": "a-b."}
+    with pytest.raises(kiel.SchemaMismatchError, match="field examples"):
+        await decode(JsonSchema(registry), framed(schema_id, b'{"examples": "a b"}'))

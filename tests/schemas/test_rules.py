@@ -22,7 +22,8 @@ from tests.support.schemas import decode, encode, framed, nested_message, record
 CUSTOMER = record("Customer", ssn="string")
 VALUE = {"ssn": "123"}
 PAYLOAD = {"encodingRules": [{"name": "all", "kind": "TRANSFORM", "type": "ENCRYPT_PAYLOAD"}]}
-CHECK = {"domainRules": [{"name": "length", "kind": "CONDITION", "type": "CEL"}]}
+CHECK = {"name": "length", "kind": "CONDITION", "type": "CEL"}
+MASK = {"name": "mask", "kind": "TRANSFORM", "type": "CEL_FIELD"}
 
 
 rules = schema_rules.rules
@@ -56,8 +57,9 @@ async def test_rule_of_own_or_latest_version_applies(kiel_registry, registry, ru
 
 
 @pytest.mark.parametrize("kind", ["json", "protobuf", "transcoder"])
+@pytest.mark.parametrize("rule_set", [FIELDS, {"domainRules": [dict(MASK, mode="WRITE")]}])
 @async_test
-async def test_every_format_refuses_and_can_opt_out(kiel_registry, registry, rules, kind):
+async def test_every_format_refuses_and_can_opt_out(kiel_registry, registry, rules, kind, rule_set):
     message = nested_message()
     build, value = {
         "json": (lambda **options: JsonSchema(registry, {}, **options), VALUE),
@@ -65,20 +67,49 @@ async def test_every_format_refuses_and_can_opt_out(kiel_registry, registry, rul
         "transcoder": (lambda **options: JsonTranscoder(registry, **options), b"{}"),
     }[kind]
     kiel_registry.register("orders-key", {}, "JSON")
-    rules.update(dict.fromkeys(range(5), FIELDS))
-    with pytest.raises(kiel.SchemaError, match="orders-key has the encryption rule"):
+    rules.update(dict.fromkeys(range(5), rule_set))
+    with pytest.raises(kiel.SchemaError, match="orders-key has the (encryption|write) rule"):
         await encode(build(), value, is_key=True)
     assert (await encode(build(ignore_rules=True), value, is_key=True))[0] == 0
 
 
+@pytest.mark.parametrize("rule", [CHECK, MASK])
+@pytest.mark.parametrize("mode", ["WRITE", "WRITEREAD", None])
 @async_test
-async def test_other_rules_are_reported_once_and_disabled_ones_never(kiel_registry, registry, rules, logbook):
-    rules[1] = dict(CHECK, encodingRules=[dict(PAYLOAD["encodingRules"][0], disabled=True)])
+async def test_write_rule_fails_the_record_unless_rules_are_ignored(registry, rules, rule, mode):
+    rules[1] = {"domainRules": [dict(rule, mode=mode)]}
+    with pytest.raises(kiel.SchemaError, match=f"has the write rule '{rule['name']}'.*ignore_rules=True"):
+        await encode(Avro(registry, CUSTOMER), VALUE)
+    assert await encode(Avro(registry, CUSTOMER, ignore_rules=True), VALUE) == framed(1, b"\x06123")
+
+
+@pytest.mark.parametrize("group, mode", [("domainRules", "READ"), ("migrationRules", "UPGRADE")])
+@async_test
+async def test_rules_for_readers_are_reported_once_and_disabled_ones_never(registry, rules, logbook, group, mode):
+    rules[1] = {group: [dict(CHECK, mode=mode)], "encodingRules": [dict(PAYLOAD["encodingRules"][0], disabled=True)]}
     avro = Avro(registry, CUSTOMER)
     for _ in range(2):
         assert await decode(avro, await encode(avro, VALUE)) == VALUE
-    assert len(logbook.expect("'length' (CEL) of subject orders-value, so it is ignored")) == 1
-    assert len(logbook.expect("'length' (CEL) of schema id 1, so it is ignored")) == 1
+    assert len(logbook.expect("'length' (CEL) of schema id 1")) == 1
+
+
+@async_test
+async def test_consumer_does_not_warn_about_a_write_rule(kiel_registry, registry, rules):
+    rules[kiel_registry.register("orders-value", CUSTOMER)] = {"domainRules": [dict(MASK, mode="WRITE")]}
+    assert await decode(Avro(registry), framed(1, b"\x06XXX")) == {"ssn": "XXX"}
+
+
+@pytest.mark.parametrize("rule_set, reason", [(FIELDS, "encrypts fields"), (PAYLOAD, "encrypts the payload")])
+@async_test
+async def test_protobuf_delivers_no_ciphertext_unless_rules_are_ignored(registry, rules, rule_set, reason):
+    message = nested_message(ssn="string")
+    ignoring = Protobuf(registry, message, ignore_rules=True)
+    data = await encode(ignoring, message(ssn="c2Ft"))
+    rules[2] = rule_set
+    for protobuf in [Protobuf(registry, message)] * 2:
+        with pytest.raises(kiel.SchemaError, match=reason):
+            await decode(protobuf, data)
+    assert await decode(ignoring, data) == message(ssn="c2Ft")
 
 
 @async_test

@@ -1,0 +1,246 @@
+"""A record of another event type is never delivered as the consumer's own, but one of an evolved type is."""
+
+import dataclasses
+import json
+from typing import Literal, TypedDict
+
+import pydantic
+import pytest
+
+import kiel
+from kiel.schemas import Avro, JsonSchema, Protobuf
+from tests.support.asyncio_loop import async_test
+from tests.support.schema_consumers import consume_values, member
+from tests.support.schema_models import base_model, dataclass, struct
+from tests.support.schemas import decode, encode, framed, message_class, proto_fields, record
+
+PAID = record("shop.Paid", id="int")
+REFUNDED = record("shop.Refunded", id="int")
+
+
+def typed_dict(name, **fields):
+    return TypedDict(name, fields)
+
+
+each_model = pytest.mark.parametrize("define", [dataclass, struct, base_model, typed_dict])
+
+
+# Avro
+
+
+@each_model
+@pytest.mark.parametrize("schema", [REFUNDED, ["null", REFUNDED], [REFUNDED, record("shop.Note", text="string")]])
+@async_test
+async def test_avro_record_of_another_name_is_neither_delivered_nor_skipped(registry, define, schema):
+    data = await encode(Avro(registry, schema), {"id": 1})
+    paid = define("Paid", id=int)
+    with pytest.raises(kiel.SchemaError, match='no class for shop.Refunded; set __avro_name__ = "shop.Refunded"'):
+        await decode(Avro(registry, model=paid), data)
+    with pytest.raises(kiel.SchemaMismatchError, match="cannot be read as shop.Paid"):
+        await decode(Avro(registry, PAID, paid), data)
+
+
+@each_model
+@async_test
+async def test_avro_record_that_fits_no_class_is_a_bad_record(registry, define):
+    data = await encode(Avro(registry, record("shop.Note", text="string")), {"text": "a"})
+    with pytest.raises(kiel.SchemaMismatchError, match="no class for shop.Note"):
+        await decode(Avro(registry, model=define("Paid", id=int)), data)
+
+
+@each_model
+@pytest.mark.parametrize(
+    "schema",
+    [PAID, ["null", PAID], record("v2.Paid", id="int", note=("string", "")), dict(REFUNDED, aliases=["Paid"])],
+)
+@async_test
+async def test_avro_record_matches_by_short_name_or_alias(registry, define, schema):
+    paid = define("Paid", id=int)
+    assert await decode(Avro(registry, model=paid), await encode(Avro(registry, schema), {"id": 1})) == paid(id=1)
+
+
+@async_test
+async def test_avro_name_and_generic_class_match(registry):
+    @dataclasses.dataclass
+    class Payment:
+        __avro_name__ = "shop.Paid"
+        id: int
+
+    class PaymentDict(TypedDict):
+        __avro_name__ = "shop.Paid"
+        id: int
+
+    class Paid[T](pydantic.BaseModel):
+        id: T
+
+    data = await encode(Avro(registry, PAID), {"id": 1})
+    for model in Payment, PaymentDict, Paid[int]:
+        assert await decode(Avro(registry, model=model), data) == model(id=1)
+
+
+@async_test
+async def test_avro_record_without_the_tag_does_not_get_a_default_tag(registry):
+    paid, sent = (pydantic.create_model(each, id=int, kind=(Literal[each], each)) for each in ("Paid", "Sent"))
+    with pytest.raises(kiel.SchemaError, match="no class for shop.Refunded"):
+        await decode(Avro(registry, model=paid | sent), await encode(Avro(registry, REFUNDED), {"id": 1}))
+
+
+# Protobuf
+
+
+def message(name, nested=""):
+    return 'message_type { name: "%s" %s %s }' % (name, proto_fields(id="int32"), nested)
+
+
+DATA = 'nested_type { name: "Data" %s }' % proto_fields(id="int32")
+EVENTS = 'name: "events.proto" ' + message("Paid", DATA) + message("Refunded", DATA)
+Paid = message_class("shop.Paid", EVENTS)
+
+
+def framings(data):
+    """Return the (data, headers) of a record with the payload id=1: with a prefix, an id header and a GUID header."""
+    prefix, payload = data[:-2], data[-2:]
+    guid = b"\1" + bytes(12) + prefix[1:]
+    return [
+        (data, None),
+        (data, [("trace", b"1")]),
+        *((payload, [("__value_schema_id", each)]) for each in (prefix, guid)),
+    ]
+
+
+@pytest.mark.parametrize(
+    "own, other, file",
+    [
+        ("Paid", "Refunded", EVENTS),
+        ("Paid", "Refunded", 'name: "refunded.proto" ' + message("Refunded")),
+        ("Paid.Data", "Refunded.Data", EVENTS),
+    ],
+)
+@async_test
+async def test_protobuf_message_of_another_name_is_a_bad_record(kiel_registry, registry, own, other, file):
+    kind = message_class("shop." + own, EVENTS)
+    other_kind = message_class("shop." + other, file)
+    protobuf = Protobuf(registry, kind)
+    good = await encode(protobuf, kind(id=1))
+    bad = await encode(Protobuf(registry, other_kind), other_kind(id=1))
+    request_counts = []
+    # The second pass uses the results of the first one's checks.
+    for _ in range(2):
+        for good_record, bad_record in zip(framings(good), framings(bad)):
+            assert await decode(protobuf, *good_record) == kind(id=1)
+            with pytest.raises(kiel.SchemaMismatchError, match=f"{other} cannot be read as {own}"):
+                await decode(protobuf, *bad_record)
+        request_counts.append(len(kiel_registry.requests()))
+    assert request_counts[0] == request_counts[1]
+
+
+@pytest.mark.parametrize(
+    "text, indexes",
+    [
+        ("message Paid { int32 id = 1; }", b"\0"),
+        ("message Paid { int32 id = 1; }", b"\2\0"),
+        ("package shop.v2; enum Kind { A = 0; } message First {} message Paid { int32 id = 1; bool b = 2; }", b"\2\2"),
+    ],
+)
+@async_test
+async def test_protobuf_message_may_move_and_gain_fields(kiel_registry, registry, text, indexes):
+    data = framed(kiel_registry.register("orders-value", text, "PROTOBUF"), indexes + b"\x08\1")
+    assert await decode(Protobuf(registry, Paid), data) == Paid(id=1)
+
+
+@pytest.mark.parametrize("indexes", [b"\4\0\0", b"\4\0\2"])
+@async_test
+async def test_protobuf_indexes_may_count_map_entries(kiel_registry, registry, indexes):
+    text = "message Paid { map<string, string> tags = 2; message Data { int32 id = 1; } }"
+    data = framed(kiel_registry.register("orders-value", text, "PROTOBUF"), indexes + b"\x08\1")
+    assert (await decode(Protobuf(registry, message_class("shop.Paid.Data", EVENTS)), data)).id == 1
+
+
+@async_test
+async def test_one_protobuf_decoder_reads_prefixes_of_different_lengths(kiel_registry, registry):
+    protobuf = Protobuf(registry, Paid)
+    moved = kiel_registry.register("orders-value", "message First {} message Paid {}", "PROTOBUF")
+    records = [await encode(protobuf, Paid(id=1)), framed(moved, b"\2\2\x08\1")]
+    for data in records:
+        await decode(protobuf, data)
+    assert list(map(protobuf.decoder("orders", False), records * 2)) == [Paid(id=1)] * 4
+
+
+@async_test
+async def test_protobuf_record_needs_a_protobuf_schema_with_its_message(kiel_registry, registry):
+    protobuf = Protobuf(registry, Paid)
+    with pytest.raises(kiel.SchemaMismatchError, match="has type AVRO"):
+        await decode(protobuf, await encode(Avro(registry, PAID), {"id": 0}))
+    data = await encode(protobuf, Paid())
+    with pytest.raises(kiel.SchemaMismatchError, match=r"no message with the indexes \[2\]"):
+        await decode(protobuf, data[:5] + b"\2\4")
+
+
+@async_test
+async def test_protobuf_consumer_skips_other_event_types(kiel_cluster, registry, logbook):
+    refunded = message_class("shop.Refunded", EVENTS)
+    kiel_cluster.create_topic("orders", 1)
+    for value in Paid(id=1), refunded(id=2), Paid(id=3):
+        kiel_cluster.produce("orders", value, serializer=Protobuf(registry, type(value), subject="topic-record"))
+    async with member(kiel_cluster, Protobuf(registry, Paid), on_error="skip") as consumer:
+        assert await consume_values(consumer, 2) == [Paid(id=1), Paid(id=3)]
+    logbook.expect("Refunded cannot be read as Paid")
+
+
+# JSON Schema
+
+
+def titled(title):
+    return {"title": title, "properties": {"id": {"type": "integer"}}, "required": ["id"]}
+
+
+def json_record(kiel_registry, subject, schema, value={"id": 1}):
+    return framed(kiel_registry.register(subject, schema, "JSON"), json.dumps(value).encode())
+
+
+@each_model
+@async_test
+async def test_json_record_of_another_title_and_subject_is_not_delivered(kiel_registry, registry, define):
+    data = json_record(kiel_registry, "orders-Refunded", titled("Refunded"))
+    paid = define("Paid", id=int)
+    for options in {"model": paid}, {"schema": titled("Paid")}, {"model": paid, "validate": False}:
+        with pytest.raises(kiel.SchemaError, match="'Refunded' cannot be read as 'Paid'"):
+            await decode(JsonSchema(registry, **options), data)
+    with pytest.raises(kiel.SchemaMismatchError, match="'Refunded' cannot be read as 'Paid'"):
+        await decode(JsonSchema(registry, titled("Paid"), subject="topic-record"), data)
+    note = json_record(kiel_registry, "orders-Note", {"title": "Note"}, {"text": "a"})
+    with pytest.raises(kiel.SchemaMismatchError, match="id"):
+        await decode(JsonSchema(registry, model=paid), note)
+
+
+@pytest.mark.parametrize(
+    "subject, schema",
+    [
+        ("other", titled("Order Paid")),
+        ("other", titled("shop.OrderPaid")),
+        ("other", {}),
+        ("orders-value", titled("A")),
+    ],
+)
+@async_test
+async def test_json_title_may_be_spelled_differently_or_change_in_its_subject(kiel_registry, registry, subject, schema):
+    data = json_record(kiel_registry, subject, schema)
+    paid = dataclass("OrderPaid", id=int)
+    for serde in JsonSchema(registry, titled("OrderPaid"), paid), JsonSchema(registry, model=paid):
+        assert await decode(serde, data) == paid(1)
+
+
+@async_test
+async def test_json_reader_without_a_name_reads_every_title(kiel_registry, registry):
+    data = json_record(kiel_registry, "orders-Refunded", titled("Refunded"))
+    for serde in JsonSchema(registry), JsonSchema(registry, {"required": ["id"]}):
+        assert await decode(serde, data) == {"id": 1}
+
+
+@pytest.mark.parametrize("define", [dataclass, base_model])
+@async_test
+async def test_json_title_selects_the_class_of_a_union(kiel_registry, registry, define):
+    kinds = define("Paid", id=int), define("Refunded", id=int)
+    serde = JsonSchema(registry, model=kinds[0] | kinds[1])
+    for kind in kinds:
+        assert type(await decode(serde, json_record(kiel_registry, kind.__name__, titled(kind.__name__)))) is kind
