@@ -212,7 +212,7 @@ def test_latest_reads_new_topic_from_beginning_before_kafka_0_10_1(logbook):
 
 
 @on_loop()
-def test_start_at_end_skips_only_old_records_of_topic_discovered_late():
+def test_start_at_end_skips_no_record_of_topic_discovered_late():
     with cluster_with_topic() as cluster:
         append_values(cluster, 0, 1, 2, ago=HOUR)
         cluster.topic_errors["t"] = UNKNOWN_TOPIC_OR_PARTITION
@@ -220,7 +220,7 @@ def test_start_at_end_skips_only_old_records_of_topic_discovered_late():
         assert isinstance((yield failure(consumer.consume("t", start=consumer.END))), UnknownTopicError)
         cluster.topic_errors.clear()
         append_values(cluster, 0, 3)
-        assert (yield gathered(consumer, "t", 1, start=consumer.END)) == [3]
+        assert (yield gathered(consumer, "t", 3, start=consumer.END)) == [1, 2, 3]
         # A partition that is added later starts at its beginning, whatever its timestamps.
         append_values(cluster, 1, 4, ago=HOUR)
         append_values(cluster, 1, 5)
