@@ -153,6 +153,10 @@ def test_kiel_and_confluent_read_each_others_records_across_schema_versions(kafk
     assert [each.key()[:5] for each in messages[::2]] == [each.key()[:5] for each in messages[1::2]]
 
 
+def titled(title, *fields):
+    return {"title": title, "properties": dict.fromkeys(fields, {"type": "integer"})}
+
+
 # Each of these functions returns a format for Paid, and (serializer, value) of a Paid, an evolved Paid and a Refunded.
 
 
@@ -167,7 +171,7 @@ def avro_events(registry, peer, conf):
 def json_events(registry, peer, conf):
     from confluent_kafka.schema_registry.json_schema import JSONSerializer
 
-    schemas = [{"title": "Paid"}, {"title": "Paid", "properties": {"n": {"type": "integer"}}}, {"title": "Refunded"}]
+    schemas = [titled("Paid", "id"), titled("Paid", "id", "n"), titled("Refunded", "id")]
     writers = [(JSONSerializer(json.dumps(each), peer, conf=conf), {"id": 1}) for each in schemas]
     return JsonSchema(registry, model=dataclass("Paid", id=int)), writers
 
@@ -202,9 +206,9 @@ async def test_json_title_may_change_within_a_subject(url, peer):
     from confluent_kafka.schema_registry.json_schema import JSONSerializer
     from confluent_kafka.serialization import SerializationContext
 
-    serde = JsonSchema(Registry(url), {"title": "Payment"})
+    serde = JsonSchema(Registry(url), titled("Payment", "id"))
     for title in "Payment", "Settled payment":
-        serialize = JSONSerializer(json.dumps({"title": title}), peer, conf={"subject.name.strategy.type": "TOPIC"})
+        serialize = JSONSerializer(json.dumps(titled(title, "id")), peer, conf={"subject.name.strategy.type": "TOPIC"})
         data = serialize({"id": 1}, SerializationContext("payments", "value"))
         assert await when_ready(lambda data=data: serde.decoder("payments", False)(data), 60000) == {"id": 1}
 
