@@ -47,7 +47,7 @@ def add_to(parser: argparse.ArgumentParser, action: str, is_producer: bool = Fal
     group.add_argument(
         "--schema-ignore-rules",
         action="store_true",
-        help="ignore the schemas' data contract rules; produce then writes clear text despite an encryption rule",
+        help="ignore the schemas' data contract rules; produce then writes values unencrypted and unmasked",
     )
     parser.set_defaults(schema_file=None, schema_legacy_bytes=False)
 
