@@ -131,7 +131,7 @@ async def test_offsets_outside_the_override_include_the_batch(cluster, kind):
 @pytest.mark.parametrize("commits_outside", [False, True])
 @pytest.mark.parametrize("taken", [0, 3])
 @async_test
-async def test_commit_passes_no_record_that_is_redelivered(cluster, taken, commits_outside):
+async def test_commit_passes_no_record_that_is_redelivered(cluster, logbook, taken, commits_outside):
     async with await own_consumer(cluster) as consumer:
         # Only the shield reads the call's result, so an unused list is not received.
         batch = await asyncio.shield(consumer.consume("t"))
@@ -142,6 +142,8 @@ async def test_commit_passes_no_record_that_is_redelivered(cluster, taken, commi
             assert await committed(cluster) == taken
         assert await consumer.consume("t") == list(range(taken, 10))
         assert await committed(cluster) == taken
+    if taken:
+        logbook.expect("stopped early")
 
 
 @pytest.mark.parametrize("is_waiting", [False, True])
