@@ -149,8 +149,8 @@ def _delay_dead_letters(process, name):
     outages = []
     end = world.now()
     while end < world.now() + RUN_SECONDS / 2:
-        start = end + process.random.choice([0.05, 0.2, 1])
-        end = start + process.random.choice([0.3, 1, 3])
+        start = end + process.random.choice([0.02, 0.05, 0.2])
+        end = start + process.random.choice([0.3, 1, 1, 2])
         outages.append((start, end))
     error = InjectedError(errors.named("NOT_ENOUGH_REPLICAS").code, {name})
 
