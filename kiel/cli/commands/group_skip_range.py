@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import random
 import sys
 from collections.abc import Awaitable, Callable, Iterable
 from typing import IO
@@ -47,9 +46,21 @@ class RecordCopies:
         return count
 
 
+def _error_class_of(report: Message) -> str:
+    """Return the class of error that the member would skip. Raise UsageError if it would skip any."""
+    error_class = range_messages.error_class_in(report.grant)
+    if error_class is None:
+        raise UsageError(
+            "the partition's owner runs kiel 0.21, which would also skip valid records that fail during an outage, so "
+            "it was not allowed to skip any. Upgrade that member, or skip one offset at a time"
+        )
+    return error_class
+
+
 class RangeExchange:
     """Lets the members skip from offset `first` to `last`, and prints each record that they report.
 
+    :param error_class: the only one to skip, or None for an exchange that finds it
     :param check_unchanged: raises an error if the topic no longer has the copied records
     :param committed: returns the group's committed offset, or -1
     """
@@ -60,6 +71,7 @@ class RangeExchange:
         copies: RecordCopies,
         first: int,
         last: int,
+        error_class: str | None,
         check_unchanged: Callable[[], Awaitable[None]],
         committed: Callable[[], Awaitable[int]],
     ) -> None:
@@ -67,13 +79,26 @@ class RangeExchange:
         self._copies = copies
         self._check_unchanged = check_unchanged
         self._committed = committed
-        self._sent = Message(REQUEST, "%016x" % random.getrandbits(64), first, last)
+        self._sent = Message(REQUEST, range_messages.new_token(error_class), first, last)
         self._reports: dict[str, Message] = {}  # the latest of each member that may skip records
         self._is_replaced = False  # by the request of another command
         self.has_response = False
         self.position = -1  # the group has finished all earlier records
         self.skipped = 0
         self.in_doubt = 0  # the records that were printed because a member may have skipped them
+
+    async def find_error_class(self, seconds: float) -> str | None:
+        """Return the class of error of the first failing record, or None if no member reports one. Skip nothing."""
+        deadline = clock.now() + seconds
+        try:
+            await self._send(self._sent)
+            while clock.now() < deadline:
+                report = await self._receive()
+                if report is not None:
+                    return _error_class_of(report)
+            return None
+        finally:
+            await self._stop_members()
 
     async def run(self, response_seconds: float, progress_seconds: float) -> bool:
         """Return whether the group has passed the range."""
@@ -93,6 +118,7 @@ class RangeExchange:
             before = self.has_response, self.skipped, self.position
             report = await self._receive()
             if report is not None and report.grant not in self._reports:
+                _error_class_of(report)
                 await self._check_unchanged()
             if report is not None:
                 self._accept(report)

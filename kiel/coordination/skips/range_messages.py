@@ -9,9 +9,17 @@ They take turns in the partition's entry under ``GROUP.kiel-skip``, whose offset
 4. The command answers with STOP instead. The member writes STOPPED, or first a REPORT if its list is too long for one.
 
 Either side may overwrite a message that the other has not read, so a report repeats all unacknowledged offsets.
+
+A token may end with a class of error (``error_classes.py``), as "_" and its UTF-8 in hexadecimal. The command's token
+has the class that it asks to skip, and the member's has the only class that it will skip. If the command names none,
+the member chooses that of its first failing record. The command therefore makes two requests: it ends the first after
+step 2 and shows the class, and the second names it.
+
+kiel 0.21 treats tokens as opaque. Its members skip any error, so the command never answers a token without a class.
 A member of kiel 0.20 ignores these messages, because none begins like those for a single record.
 """
 
+import random
 import re
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -33,6 +41,18 @@ _MESSAGE = re.compile(
     r"((?:\d{1,19}-\d{1,19};)*)",
     re.ASCII,
 )
+
+_ERROR_CLASS = re.compile(r"[0-9a-f]+_((?:[0-9a-f]{2})+)")
+
+
+def new_token(error_class: str | None) -> str:
+    token = "%016x" % random.getrandbits(64)
+    return token if error_class is None else "%s_%s" % (token, error_class.encode().hex())
+
+
+def error_class_in(token: str) -> str | None:
+    match = _ERROR_CLASS.fullmatch(token)
+    return None if match is None else bytes.fromhex(match[1]).decode(errors="replace")
 
 
 class Message(NamedTuple):
