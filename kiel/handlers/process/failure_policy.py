@@ -121,7 +121,7 @@ class FailurePolicy:
         status.found_bad_record(problem, advice + operator_skips.advice(context, task, error))
         backoff = max(context.options.backoff(status.attempts), context.options.classify(error).after)
         self._tracker.hold_record(task, clock.now(), backoff)
-        operator_skips.offer(context, task, is_outage=is_outage(error))
+        operator_skips.offer(context, task, is_outage=is_outage(error), error=error)
         context.start_soon()
 
     def holds(self) -> list[HoldStatus]:

@@ -14,11 +14,16 @@ def advice(context: ProcessingContext, task: Task, error: BaseException) -> str:
 
 
 def offer(
-    context: ProcessingContext, task: Task, end_wait: Callable[[], bool] | None = None, is_outage: bool = False
+    context: ProcessingContext,
+    task: Task,
+    end_wait: Callable[[], bool] | None = None,
+    is_outage: bool = False,
+    error: BaseException | None = None,
 ) -> None:
     """Call this when a failed record's retry is scheduled.
 
     `end_wait` cancels that retry, and returns False if it cannot. By default, the retry is one of the tracker's.
+    A range can skip the record only for the `error` of its handler or deserializer.
     """
     requests = context.holds.skip_requests
     if requests is None:
@@ -39,4 +44,4 @@ def offer(
         return True
 
     if is_failing():
-        requests.failed(task.tp, task.offset, is_failing, skip, partition.source, is_outage)
+        requests.failed(task.tp, task.offset, is_failing, skip, partition.source, is_outage, error)
