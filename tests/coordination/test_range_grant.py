@@ -9,7 +9,7 @@ from kiel.coordination.skips.range_messages import CONTINUE, REQUEST, STOP, Mess
 @pytest.mark.parametrize("last_step", [CONTINUE, STOP])
 def test_skips_are_reported_after_the_partition_was_revoked(last_step):
     request = Message(REQUEST, "command", 0, 9)
-    grant = RangeGrant(request, "member", ("t", 0), now=0)
+    grant = RangeGrant(request, "KeyError", ("t", 0), now=0)
     report = grant.receive(request, is_owner=True, position=0, now=0)
     grant.add_skipped(1)
     report = grant.receive(report.answer(CONTINUE), is_owner=True, position=2, now=1)

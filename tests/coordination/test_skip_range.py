@@ -1,18 +1,21 @@
-"""``kiel groups skip`` with a range skips only the records that fail, prints each, and ends with its command."""
+"""``kiel groups skip`` with a range skips only records with the error that it shows, and prints each."""
 
 import argparse
 import asyncio
 import contextlib
 import io
 import json
+import sqlite3
 
 import pytest
 
 import kiel
-from kiel.cli.commands.group_skip import RangeSkipCommand, RequestStore
+from kiel.cli.commands.group_skip import RESPONSE_SECONDS, RangeSkipCommand, RequestStore
 from kiel.cli.commands.group_skip_range import RecordCopies
-from kiel.coordination.skips import range_messages
+from kiel.coordination.skips import error_classes, range_messages
 from kiel.coordination.skips.range_grant import LEASE_SECONDS
+from kiel.coordination.skips.skip_channel import SkipChannel
+from kiel.protocol import errors as broker_errors
 from kiel.runtime import clock
 from tests.support.clients import member_of
 from tests.support.skip_operator import Operator
@@ -62,10 +65,13 @@ async def member(cluster, style, errors):
     await running
 
 
-async def skip(cluster, first, last):
+async def skip(cluster, first, last, timeout_ms=10000):
     args = argparse.Namespace(group="g", yes=True, workers_stopped=False, offset_storage="kafka")
     settings = {"brokers": cluster.brokers}
-    async with kiel.Admin(api_timeout_ms=10000, **settings) as admin, RequestStore("g", ("t", 0), settings) as store:
+    async with (
+        kiel.Admin(api_timeout_ms=timeout_ms, **settings) as admin,
+        RequestStore("g", ("t", 0), settings) as store,
+    ):
         command = RangeSkipCommand(args, admin, store, settings, ("t", 0), first, last, RecordCopies(io.BytesIO()))
         return await command.skip(await command.show_and_confirm())
 
@@ -112,6 +118,139 @@ def test_outage_is_neither_skipped_nor_advised(cluster, capsys, caplog, style, o
 
     asyncio.run(main())
     assert printed(capsys) == [2] and outage.__name__ in caplog.text and "t:0=4" not in caplog.text
+
+
+@pytest.mark.parametrize("style", STYLES)
+def test_record_with_another_error_is_retried(cluster, capsys, style):
+    errors = {2: KeyError, 4: sqlite3.OperationalError, 6: KeyError}
+
+    async def main():
+        async with member(cluster, style, errors) as (consumer, values):
+            running = asyncio.ensure_future(skip(cluster, 2, 9, timeout_ms=60000))
+            await until(lambda: 3 in values, 30)
+            await asyncio.sleep(3)
+            assert consumer.skipped == {"t": 1}
+            del errors[4]
+            assert "has skipped 2 of the 8 records" in await running
+            assert values[:8] == [0, 1, 3, 4, 5, 7, 8, 9]
+
+    asyncio.run(main())
+    out, err = capsys.readouterr()
+    assert "fails with KeyError" in err
+    assert [json.loads(line)["offset"] for line in out.splitlines()] == [2, 6]
+
+
+def test_next_owner_keeps_the_confirmed_error_class(cluster, capsys):
+    errors = {2: KeyError, 4: sqlite3.OperationalError}
+
+    def handle(value):
+        if value in errors:
+            raise errors[value]()
+
+    async def main():
+        async with member(cluster, "loop", errors) as (_, values):
+            running = asyncio.ensure_future(skip(cluster, 2, 9, timeout_ms=15000))
+            await until(lambda: 3 in values, 30)
+            await asyncio.sleep(2)
+        successor = await member_of(cluster, deserializer=int)
+        loop = kiel.consume_until_closed(successor, "t", handle)
+        with pytest.raises(kiel.DeadlineError, match="skipped only KeyError"):
+            await running
+        assert successor.health()["retrying"] and not successor.skipped
+        await successor.close()
+        await loop
+
+    asyncio.run(main())
+
+
+def test_wrapped_errors_differ_by_their_causes():
+    def wrapped(cause):
+        error = RuntimeError()
+        error.__cause__ = cause
+        return error
+
+    locked = sqlite3.OperationalError()
+    assert error_classes.name(wrapped(locked)) == "RuntimeError from sqlite3.OperationalError"
+    assert error_classes.name(ExceptionGroup("", [KeyError(), KeyError()])) == "KeyError"
+    assert error_classes.name(ExceptionGroup("", [locked, KeyError()])) == "KeyError and sqlite3.OperationalError"
+
+
+def test_longest_report_fits_in_commit_metadata():
+    token = range_messages.new_token(error_classes.name(type("É" * 200, (Exception,), {})()))
+    first = 2**63 - 1000
+    runs = range_messages.first_runs(range(first, first + 900, 2))
+    report = range_messages.Message(range_messages.STOPPED, token, first, first + 900, token, 10**9, first, runs)
+    assert len(report.entry()[1]) <= 4096 and range_messages.read(*report.entry()) == report
+
+
+@pytest.mark.parametrize("style", ["deserializer", "loop", "process"])
+def test_record_whose_dead_letter_is_pending_is_not_skipped(cluster, capsys, logbook, style):
+    cluster.create_topic("dlq.g.t")
+
+    def check(value):
+        if int(value) == 2:
+            raise kiel.Reject("invalid")
+        return int(value)
+
+    async def main():
+        cluster.push_errors("produce", ["MESSAGE_TOO_LARGE"] * 1000)
+        if style == "deserializer":
+            consumer = await member_of(cluster, deserializer=check, on_error="dead-letter")
+        else:
+            consumer = await member_of(cluster, deserializer=int)
+        if style == "process":
+            running = consumer.process(lambda record: check(record.value), on_failure="dead-letter")
+        else:
+            running = kiel.consume_until_closed(consumer, "t", check, on_failure="dead-letter")
+        with pytest.raises(kiel.UsageError, match="waits for its dead letter"):
+            await skip(cluster, 2, 9)
+        assert not consumer.skipped
+        assert await Operator(consumer, 2).skip()
+        await consumer.close()
+        await running
+
+    logbook.allow("dlq.g.t")
+    asyncio.run(main())
+    assert printed(capsys) == []
+
+
+def test_range_waits_for_a_member_that_joins_late(cluster, capsys):
+    async def main():
+        running = asyncio.ensure_future(skip(cluster, 2, 9, timeout_ms=60000))
+        await asyncio.sleep(RESPONSE_SECONDS + 2)
+        async with member(cluster, "loop", {2: ValueError}):
+            assert "has skipped 1 of the 8 records" in await running
+
+    asyncio.run(main())
+    assert "in case group g is rebalancing" in capsys.readouterr().err
+
+
+def test_silent_member_is_told_its_acl_instead_of_its_version(cluster, monkeypatch):
+    async def denied(*_):
+        raise broker_errors.exception(broker_errors.named("GROUP_AUTHORIZATION_FAILED").code)
+
+    async def main():
+        async with member(cluster, "loop", {2: ValueError}):
+            with pytest.raises(kiel.UsageError, match="Read permission on group g.kiel-skip") as raised:
+                await skip(cluster, 2, 9)
+        assert "0.21" not in str(raised.value)
+
+    monkeypatch.setattr(SkipChannel, "read", denied)
+    asyncio.run(main())
+
+
+def test_member_that_names_no_error_class_is_refused(cluster):
+    async def main():
+        async with kiel.SingleConsumer(cluster.brokers) as client:
+            old_member = Operator(client, 2)
+            await old_member.write("kiel-skip=ended")
+            running = asyncio.ensure_future(skip(cluster, 2, 9))
+            command, _ = (await old_member.reply("kiel-skip=range,request,")).split(",", 1)
+            await old_member.write(f"kiel-skip=range,report,{command},9,0123456789abcdef,1,2,")
+            with pytest.raises(kiel.UsageError, match="runs kiel 0.21"):
+                await running
+
+    asyncio.run(main())
 
 
 def test_record_whose_transaction_the_broker_has_aborted_is_retried(cluster, capsys):
@@ -191,6 +330,7 @@ def test_stored_messages_keep_their_format(cluster):
             operator = Operator(consumer, 2)
             await operator.write("kiel-skip=range,request,c,9,,0,-1,")
             grant, number, _ = (await operator.reply("kiel-skip=range,report,c,9,")).split(",", 2)
+            assert grant.endswith("_" + b"ValueError".hex())
             await operator.write(f"kiel-skip=range,continue,c,9,{grant},{number},-1,")
             await until(lambda: consumer.skipped == {"t": 2}, 30)
             await operator.reply("kiel-skip=range,report,")

@@ -1,4 +1,4 @@
-"""``kiel groups skip`` gets past 500 bad records in 30 s on real brokers, and works with kiel 0.20 on either side."""
+"""``kiel groups skip`` gets past 500 bad records in 30 s on real brokers, and works beside kiel 0.20 and 0.21."""
 
 import asyncio
 import contextlib
@@ -110,9 +110,23 @@ def test_release_0_20_skips_single_records_and_ignores_a_range(brokers, zookeepe
     with group.stuck_member("hold", old if old_side == "member" else cache.ROOT) as handled:
         if old_side == "member":
             status, printed, err = group.skip("1-4")
-            assert (status, printed, handled()) == (1, [], [1]) and "kiel 0.21 or later" in err
+            assert (status, printed, handled()) == (1, [], [1]) and "no member of group" in err
         assert group.skip("1", old if old_side == "command" else cache.ROOT)[:2] == (0, [1])
         block_until(lambda: handled() == [1, 2], 60)
         if old_side == "command":
             assert group.skip("3-5")[:2] == (0, [3, 4])
             block_until(lambda: handled() == [1, 2, 3], 60)
+
+
+@pytest.mark.parametrize("old_side", ["member", "command"])
+def test_range_needs_a_current_member_but_not_a_current_command(brokers, zookeeper, tmp_path, old_side):
+    (tmp_path / "old").mkdir()
+    old = earlier_version.export(str(tmp_path / "old"), earlier_version.RELEASE_0_21)
+    name = "range-21-%s-%s" % (old_side, brokers.rpartition(":")[2])
+    group = Group(brokers, zookeeper, tmp_path, name, [1, -1, 2, -1, -1, 3])
+    with group.stuck_member("hold", old if old_side == "member" else cache.ROOT) as handled:
+        if old_side == "member":
+            status, printed, err = group.skip("1-4")
+            assert (status, printed, handled()) == (1, [], [1]) and "runs kiel 0.21" in err
+        assert group.skip("1-4", old)[:2] == (0, [1, 3, 4])
+        block_until(lambda: handled() == [1, 2, 3], 60)

@@ -23,5 +23,20 @@ LOST = "record skipped without a request"
 def test_only_the_requested_failing_record_may_be_missing(handled, requested, reported, expected):
     history = History(None)
     records = [history.add_record("feed", "t", partition=0) for _ in range(3)]
-    history.mark(skips.SKIPS, skips.SkipRun(records, {1}, handled, requested, reported))
+    history.mark(skips.SKIPS, skips.SkipRun(records, {1}, handled, requested, reported, set(), {}))
+    assert [each.kind for each in checks.check(history, skips.CHECKS)] == expected
+
+
+@pytest.mark.parametrize(
+    "handled, shown, expected",
+    [
+        ({0}, "InjectedFailure", []),
+        (set(), "Locked", []),
+        (set(), "InjectedFailure", ["record skipped for an error that no command showed"]),
+    ],
+)
+def test_range_may_skip_only_for_the_error_that_it_showed(handled, shown, expected):
+    history = History(None)
+    records = [history.add_record("feed", "t", partition=0)]
+    history.mark(skips.SKIPS, skips.SkipRun(records, set(), handled, {0}, set(), {0}, {0: {shown}}))
     assert [each.kind for each in checks.check(history, skips.CHECKS)] == expected

@@ -8,6 +8,7 @@ import io
 import kiel
 from kiel.cli.commands.group_skip import RangeSkipCommand, RequestStore, SkipCommand
 from kiel.cli.commands.group_skip_range import RecordCopies
+from kiel.runtime import clock
 from tests.simulation import situations
 from tests.simulation.checks.skips import SKIPS, SkipRun
 from tests.simulation.history import record_id
@@ -18,12 +19,17 @@ from tests.simulation.workloads.groups import GROUP, INPUT
 TOPICS = (INPUT,)
 FAULTS = ("close", "crash", "freeze", "coordinator_move", "leader_move", "member_removal", "lost_responses", "restart")
 RECORDS_PER_PARTITION = 8
+LOCK_SECONDS = 3
 
 situations.logged("a member skipped a record on request", "as requested with `kiel groups skip`")
 
 
 class Unavailable(ConnectionError, InjectedFailure):
     pass
+
+
+class Locked(InjectedFailure):
+    """An outage that kiel cannot recognize, such as a locked database."""
 
 
 class NotedCopies(RecordCopies):
@@ -48,13 +54,19 @@ async def run(world):
     # The operator skips the first two. Only a range may include the third, which recovers afterwards.
     *bad, delayed = random.sample(records, 3)
     failing = {each.id for each in (*bad, delayed)}
-    skips = SkipRun(records, set(failing), set(), set(), set())
+    # A valid record behind each bad one fails for a while, so that it is in the range.
+    behind = {(each.partition, each.offset + 2) for each in bad}
+    locked = {each.id for each in records if (each.partition, each.offset) in behind} - failing
+    locked_until = {}
+    skips = SkipRun(records, set(failing), set(), set(), set(), locked, {})
     world.history.mark(SKIPS, skips)
     style = random.choice([_hold, _loop, _process])
 
     def attempt(number):
         if number in failing:
             raise (Unavailable if style is _process else InjectedFailure)("invalid")
+        if number in locked and clock.now() < locked_until.setdefault(number, clock.now() + LOCK_SECONDS):
+            raise (Unavailable if style is _process else Locked)("locked")
         return number
 
     async def operate():
@@ -134,7 +146,8 @@ async def _operate(skips, bad, finished, uses_ranges, process):
         following = [
             each for each in skips.records if (each.partition, each.offset - 1) == (record.partition, record.offset)
         ]
-        if following and following[0].id not in skips.invalid and not skips.requested and process.random.random() < 0.5:
+        is_valid = following and following[0].id not in skips.invalid | skips.locked
+        if is_valid and not skips.requested and process.random.random() < 0.5:
             record = following[0]
         skips.requested.add(record.id)
         try:
@@ -166,7 +179,10 @@ async def _skip_range(process, admin, skips, first):
             copies = NotedCopies(file)
             async with RequestStore(GROUP, tp, settings) as store:
                 command = RangeSkipCommand(args, admin, store, settings, tp, first.offset, max(ids), copies)
-                process.log(await command.skip(await command.show_and_confirm()))
+                last = await command.show_and_confirm()
+                for each in ids.values():
+                    skips.shown.setdefault(each, set()).add(command.error_class)
+                process.log(await command.skip(last))
         skips.reported.update(ids[offset] for offset in copies.printed)
     except kiel.KielError as error:
         process.log(f"cannot skip the range from r{first.id}: {error}")
