@@ -39,8 +39,9 @@ async def test_broker_drops_record_at_delivery_limit(queue, logbook):
     await queue.put([0])
     consumer = await queue.consumer()
     for count in 1, 2:
-        assert (await next_batch(consumer))[0].delivery_count == count
-        consumer.give_back()
+        (record,) = await next_batch(consumer)
+        assert record.delivery_count == count
+        consumer.release(record)
     await queue.put([1])
     assert await collect(consumer, 1) == [(1, 1)]
     assert len(logbook.expect("the last delivery (2) of %s[0] at offset 0 ended unfinished" % queue.topic)) == 1

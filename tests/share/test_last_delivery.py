@@ -246,3 +246,61 @@ async def test_restarts_during_an_outage_do_not_exhaust_backlog_deliveries(queue
     counts = [count for _, count in await collect(await queue.consumer(), 200)]
     assert counts[0] == 5 and set(counts[20:]) == {3}
     logbook.expect("outage")
+
+
+@pytest.mark.parametrize("ending", ["give_back", "failed task"])
+@scenario(ALL_BACKENDS, delivery_count_limit=2)
+async def test_consume_keeps_last_deliveries_through_an_outage(queue, logbook, ending):
+    async def attempt():
+        for _ in await next_batch(consumer):
+            raise ConnectionError
+
+    await queue.put(range(3))
+    consumer = await queue.consumer()
+    for _ in range(6):
+        with contextlib.suppress(ConnectionError):
+            await (attempt() if ending == "give_back" else asyncio.create_task(attempt()))
+        if ending == "give_back":
+            consumer.give_back()
+    assert await collect(consumer, 3) == [(0, 2), (1, 2), (2, 2)]
+    await queue.until_lag()
+    assert len(logbook.expect("so this worker keeps it")) == 1
+    logbook.allow("task")
+
+
+@scenario(delivery_count_limit=2)
+async def test_give_back_keeps_only_unhandled_last_deliveries(queue, logbook):
+    await queue.put(range(3))
+    await raise_delivery_count(queue, 1, 3)
+    await queue.put([3])
+    consumer = await queue.consumer()
+    records = await next_batch(consumer)
+    assert [each.value for each in records] == [0, 1, 2, 3]
+    consumer.reject(records[2])
+    consumer.give_back(handled=1)
+    await consumer.commit()
+    assert outcomes(consumer) == {"accepted": 1, "rejected": 1, "released": 1}
+    assert await collect(consumer, 2) == [(1, 2), (3, 2)]
+    logbook.expect("at offset 1 after this delivery")
+
+
+@pytest.mark.parametrize("ending", ["consume", "close", "max_poll_interval_ms"])
+@scenario(delivery_count_limit=2)
+async def test_given_back_last_delivery_outlasts_its_lock(queue, logbook, ending):
+    await queue.put([0])
+    await raise_delivery_count(queue, 1, 1)
+    consumer = await queue.consumer(max_poll_interval_ms=60000)
+    await next_batch(consumer)
+    consumer.give_back()
+    queue.cluster.push_errors("share_acknowledge", ["SHARE_SESSION_NOT_FOUND"])
+    await until(lambda: not consumer.health()["locks"], 60)
+    logbook.expect("so this worker keeps it")
+    if ending == "consume":
+        assert await collect(consumer, 1) == [(0, 2)]
+        logbook.expect("could not acknowledge")
+        return
+    if ending == "max_poll_interval_ms":
+        await asyncio.sleep(70)
+        logbook.expect("max_poll_interval_ms")
+    await consumer.close()
+    assert len(logbook.expect("ended unfinished")) == 1
