@@ -209,8 +209,8 @@ def test_record_whose_dead_letter_is_pending_is_not_skipped(cluster, capsys, log
         await consumer.close()
         await running
 
-    logbook.allow("dlq.g.t")
     asyncio.run(main())
+    logbook.expect("dlq.g.t")
     assert printed(capsys) == []
 
 

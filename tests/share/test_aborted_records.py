@@ -46,7 +46,7 @@ async def test_stall_is_reported_with_a_reset_that_ends_it(queue, logbook, monke
     assert sorted(values) == list(range(earlier))
 
     (warning,) = logbook.expect("is stalled")
-    _, *arguments = shlex.split(warning.getMessage().split("`")[1])
+    _, *arguments = shlex.split(warning.split("`")[1])
     argv = sys.executable, "-m", "kiel", "-b", queue.brokers[0], *arguments, "--yes"
     assert await (await asyncio.create_subprocess_exec(*argv)).wait() == 0
     assert await collect(await queue.consumer(), 1) == [("job", 1)]
