@@ -13,6 +13,7 @@ from tests.simulation.process import CallCancelled
 from tests.simulation.share_history import (
     ACCEPT,
     CRASHING,
+    DEFAULT_LIMIT,
     LOCK_SECONDS,
     NEVER,
     POISON,
@@ -175,12 +176,14 @@ class ConsumeApplication(Application):
         self._stops = self._process.world.random("early stops " + self._process.name)
         # The deliveries of the last batch that the worker has not taken
         self._left = []
+        # The (partition, time) of each acquisition with a last delivery that was given back
+        self._kept = set()
         held = []
         while True:
             try:
                 batch = await self._next_batch(held)
                 held = [delivery for delivery, _ in batch]
-                await self._handle(batch)
+                held = await self._handle(batch)
                 if not self._left:
                     await self._end_batch(held)
             except PoisonJob:
@@ -253,7 +256,7 @@ class ConsumeApplication(Application):
                 self._process.cancel(task)
 
     async def _handle(self, batch):
-        """Run the jobs, and release or reject those that fail."""
+        """Run the jobs, and release or reject those that fail. Return the deliveries that were not given back."""
         deliveries = [delivery for delivery, _ in batch]
         for index, (delivery, record) in enumerate(batch):
             self.consumer.check_usable()
@@ -266,19 +269,25 @@ class ConsumeApplication(Application):
                 verdict = record and self._random.choice(choices)
                 if verdict is None:
                     self._give_back(deliveries, index)
-                    break
+                    return deliveries[:index]
                 (self.consumer.release if verdict == RELEASE else self.consumer.reject)(record)
                 self._decide([delivery], verdict)
+        return deliveries
 
     def _note_lost_lock(self, delivery):
         is_locked = delivery.job.partition[1] in self.consumer.health()["locks"].get(TOPIC, ())
-        if not (is_locked or self._process.has_crashed):
+        is_kept = (delivery.job.partition, delivery.acquired_at) in self._kept
+        if not (is_locked or is_kept or self._process.has_crashed):
             delivery.lost_at = self._now()
 
     def _give_back(self, deliveries, handled):
+        """A last delivery gets no verdict, so the checks reject its release."""
         self.consumer.give_back(handled)
         self._decide(deliveries[:handled], ACCEPT)
-        self._decide(deliveries[handled:] + self._left, RELEASE)
+        limit = self._observer.run.limit if self.worker.limit_read_at <= self._now() else DEFAULT_LIMIT
+        rest = deliveries[handled:] + self._left
+        self._decide([each for each in rest if each.count < limit], RELEASE)
+        self._kept.update((each.job.partition, each.acquired_at) for each in rest if each.count >= limit)
 
     async def _end_batch(self, held):
         """Acknowledge the batch in one of the explicit ways, or leave that to the next call."""
