@@ -142,8 +142,8 @@ class BlockingProducer:
     def flush(self, timeout_ms: float | None = None) -> None:
         """Send this process's records without lingering, and wait until each has finished and its callbacks have run.
 
-        :raises RecordsLostError: a record has failed, and the application has neither received its error nor
-            registered a callback for it. See :ref:`unseen-failures`
+        :raises RecordsLostError: a record has failed, and the application has not read its error. See
+            :ref:`unseen-failures`
         :raises DeadlineError: `timeout_ms` passed; the records are still being sent
         """
         if timeout_ms is not None:

@@ -5,7 +5,9 @@ import concurrent.futures
 import contextvars
 import datetime
 import gc
+import threading
 import traceback
+import types
 import weakref
 
 import pytest
@@ -16,7 +18,7 @@ import kiel
 from kiel.producing import origins, unseen_failures
 from tests.support.clients import connected
 from tests.support.loop import on_loop
-from tests.support.waiting import failure
+from tests.support.waiting import block_until, failure
 
 pytestmark = pytest.mark.embedded
 
@@ -83,14 +85,27 @@ def test_discarded_failure_is_raised_once(cluster, cause, call):
 
 @pytest.mark.parametrize("cause", sorted(FAILURES))
 @on_loop(timeout=60)
-def test_failure_that_was_received_or_has_a_callback_raises_nothing_more(cluster, cause):
+def test_failure_that_was_received_or_read_by_a_callback_raises_nothing_more(cluster, cause):
     producer = yield new_producer(cluster)
     assert isinstance((yield failure(FAILURES[cause](cluster, producer))), kiel.ProduceError)
     ended = []
-    FAILURES[cause](cluster, producer).add_done_callback(ended.append)
+    FAILURES[cause](cluster, producer).add_done_callback(lambda sent: ended.append(sent.exception()))
     yield producer.flush()
     yield producer.close()
-    assert isinstance(ended[0].exception(), kiel.ProduceError)
+    assert isinstance(ended[0], kiel.ProduceError)
+
+
+@pytest.mark.parametrize("call", ["flush", "close"])
+@pytest.mark.parametrize("cause", ["broker error", "serializer", "many"])
+@on_loop(timeout=60)
+def test_callback_that_reads_nothing_hides_no_failure(cluster, cause, call):
+    producer = yield new_producer(cluster)
+    sent = FAILURES[cause](cluster, producer)
+    pending = {sent}
+    sent.add_done_callback(pending.discard)
+    error = yield failure(getattr(producer, call)())
+    assert isinstance(error, kiel.RecordsLostError) and error.count == 1 and not pending
+    yield producer.close()
 
 
 @pytest.mark.parametrize("cause", sorted(FAILURES))
@@ -188,6 +203,79 @@ def test_failure_of_a_scheduled_call_is_raised(cluster, logbook, scheduler, caus
 
     run(cluster, scenario)
     logbook.allow("Exception in callback")
+
+
+# Each function imitates an agent's instrumentation of asyncio.
+AGENT = """
+def observe(future):
+    future.add_done_callback(lambda done: done.exception())
+    return future
+
+def observe_result(future):
+    def callback(done):
+        try:
+            done.result()
+        except Exception:
+            pass
+    future.add_done_callback(callback)
+    return future
+
+async def traced(awaitable):
+    return await awaitable
+
+def run_handle(handle):
+    handle._context.run(handle._callback, *handle._args)
+"""
+
+
+@pytest.fixture(params=["ddtrace.contrib.asyncio", "opentelemetry.instrumentation.asyncio", "sentry_sdk.integrations"])
+def agent(request):
+    module = types.ModuleType(request.param)
+    exec(AGENT, vars(module))
+    return module
+
+
+@pytest.mark.parametrize("cause", ["broker error", "serializer"])
+@pytest.mark.parametrize("read", ["observe", "observe_result"])
+def test_read_by_a_tracing_agent_hides_no_failure(cluster, agent, read, cause):
+    async def scenario(producer):
+        await asyncio.wait([getattr(agent, read)(FAILURES[cause](cluster, producer))])
+        assert await lost_records(producer) == 1
+
+    run(cluster, scenario)
+
+
+@pytest.mark.parametrize("cause", ["broker error", "serializer"])
+def test_traced_periodic_callback_hides_no_failure(cluster, logbook, agent, cause):
+    def create_task(loop, coroutine, **options):
+        return asyncio.Task(agent.traced(agent.traced(coroutine)), loop=loop, **options)
+
+    async def scenario(producer):
+        asyncio.get_running_loop().set_task_factory(create_task)
+        run_periodically_once(lambda: agent.observe(FAILURES[cause](cluster, producer)))
+        await asyncio.sleep(1)
+        assert await lost_records(producer) == 1
+
+    run(cluster, scenario)
+    logbook.allow("Exception in callback")
+
+
+@pytest.mark.parametrize("cause", ["broker error", "serializer"])
+def test_failure_that_passes_through_a_tracing_agent_is_seen(cluster, monkeypatch, agent, cause):
+    async def scenario(producer):
+        with pytest.raises(kiel.ProduceError):
+            await agent.traced(agent.observe(FAILURES[cause](cluster, producer)))
+
+    monkeypatch.setattr(asyncio.Handle, "_run", agent.run_handle)
+    run(cluster, scenario)
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("read", ["observe", "observe_result"])
+def test_read_by_a_tracing_agent_hides_no_blocking_failure(cluster, agent, read):
+    refuse_next(cluster)
+    with pytest.raises(kiel.RecordsLostError), kiel.BlockingProducer(cluster.brokers) as producer:
+        getattr(agent, read)(producer.produce("events", 1))
 
 
 def test_failure_in_a_list_that_a_callback_returns_is_raised(cluster, logbook):
@@ -538,12 +626,47 @@ def test_blocking_producer_raises_only_unseen_failures(cluster, message):
             producer.produce("events", message).result()
         with pytest.raises(kiel.ProduceError):
             asyncio.run(wrapped(producer.produce("events", message)))
-        producer.produce("events", message).add_done_callback(ended.append)
+        producer.produce("events", message).add_done_callback(lambda sent: ended.append(sent.exception()))
         producer.flush()
         held = producer.produce("events", message)
         with pytest.raises(kiel.RecordsLostError) as raised:
             producer.flush()
     assert raised.value.count == 1 and len(ended) == 1 and isinstance(held.exception(), kiel.ProduceError)
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize("call", ["flush", "close"])
+@pytest.mark.parametrize("message", [1, object()], ids=["broker error", "serializer"])
+def test_blocking_callback_that_reads_nothing_hides_no_failure(cluster, message, call):
+    refuse_next(cluster)
+    with kiel.BlockingProducer(cluster.brokers, linger_ms=600000) as producer:
+        sent = producer.produce("events", message)
+        pending = {sent}
+        sent.add_done_callback(pending.discard)
+        with pytest.raises(kiel.RecordsLostError) as raised:
+            getattr(producer, call)()
+    assert raised.value.count == 1 and not pending
+
+
+@pytest.mark.real_time
+def test_blocking_flush_does_not_raise_what_a_due_callback_will_read(cluster):
+    is_blocked, may_continue, may_read = threading.Event(), threading.Event(), threading.Event()
+    with kiel.BlockingProducer(cluster.brokers, linger_ms=600000) as producer:
+        producer.produce("events", 0).add_done_callback(lambda _: (is_blocked.set(), may_continue.wait(60)))
+        with concurrent.futures.ThreadPoolExecutor(1) as other:
+            flushed = other.submit(producer.flush)
+            # The end of that flush waits behind the first callback.
+            block_until(lambda: is_blocked.is_set() and producer.health()["due_callbacks"])
+            refuse_next(cluster)
+            sent = producer.produce("events", 1)
+            sent.add_done_callback(lambda _: (may_read.wait(60), sent.exception()))
+            with pytest.raises(kiel.DeadlineError):
+                producer.flush(0)
+            block_until(sent.done)
+            may_continue.set()
+            error = flushed.exception()
+            may_read.set()
+    assert error is None
 
 
 @pytest.mark.real_time
