@@ -9,6 +9,7 @@ from tornado import gen
 from kiel import settings
 from kiel.exc import ConfigurationError, UsageError
 from kiel.protocol import coordinator, errors, records
+from kiel.runtime import exit_wait
 from kiel.testing import apis, names
 from kiel.testing.apis import committed_offsets, produce, transactions
 from kiel.testing.cluster_helpers import MAX_INT32, ClusterHelpers
@@ -54,6 +55,7 @@ class MemoryStore(object):
         # type: () -> None
         for broker in self.state.brokers:
             broker.down()
+            exit_wait.closed_test_ports.add(broker.port)
         self.state.timers.cancel_all()
         self.state.logs.clear()
 

@@ -12,7 +12,7 @@ from tornado import gen, iostream, locks, netutil, tcpserver
 from tornado.ioloop import IOLoop
 
 from kiel.exc import ProtocolError
-from kiel.runtime import escaping
+from kiel.runtime import escaping, exit_wait
 from kiel.testing import apis, framing
 from kiel.testing.state.broker_configs import BROKER
 from kiel.testing.state.cluster import BrokerNode
@@ -80,6 +80,7 @@ class BrokerServer(BrokerNode):
             family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
             sockets = netutil.bind_sockets(self.port, self.host, family)
             self.port = sockets[0].getsockname()[1]
+            exit_wait.closed_test_ports.discard(self.port)
             self.is_up = True
             self._listener = tcpserver.TCPServer(self.ssl_context, max(self.max_request_bytes, MAX_REQUEST_BYTES))
             self._listener.handle_stream = lambda stream, address: self.serve(stream)
