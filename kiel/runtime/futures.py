@@ -26,9 +26,10 @@ def require_event_loop():
         Future()
     except RuntimeError:
         raise UsageError(
-            "this thread has no event loop; call the client on the event loop where it connected, for example "
-            "through IOLoop.add_callback(), or produce from threads with a BlockingProducer"
-        )
+            "this call was made outside an event loop; make the call in a coroutine (async def), and pass that to "
+            "asyncio.run(). If the client's event loop is running elsewhere, use its IOLoop.add_callback(), or produce "
+            "with a BlockingProducer"
+        ) from None
 
 
 def resolve(future, result):

@@ -54,3 +54,26 @@ def test_producer_and_transaction_refuse_calls(kiel_cluster):
 
 def test_admin_refuses_the_call_that_returns_a_future():
     assert_refused(kiel.Admin("localhost").offsets_for_times, {"orders": {0: 0}})
+
+
+def member():
+    return kiel.ManagedConsumer("localhost", "billing", ["orders"])
+
+
+EARLY_CALLS = {
+    "process": lambda: member().process(print),
+    "grouped process": lambda: kiel.GroupedConsumer("localhost", "billing", ["localhost"], topics=["a"]).process(print),
+    "share process": lambda: kiel.ShareConsumer("localhost", "billing", ["orders"]).process(print),
+    "consume_until_closed": lambda: kiel.consume_until_closed(member(), "orders", print),
+    "wait_until_ready": lambda: member().wait_until_ready(),
+    "subscribe": lambda: member().subscribe(["refunds"]),
+    "shut_down": lambda: kiel.shut_down(member()),
+    "flush": lambda: kiel.Producer("localhost").flush(),
+}
+
+
+@pytest.mark.parametrize("call", sorted(EARLY_CALLS))
+def test_call_that_is_passed_to_asyncio_run_names_the_remedy(call):
+    with ThreadPoolExecutor(1) as thread, pytest.raises(kiel.UsageError, match=r"coroutine \(async def\)") as raised:
+        thread.submit(lambda: asyncio.run(EARLY_CALLS[call]())).result()
+    assert "thread" not in str(raised.value)
