@@ -50,7 +50,7 @@ class TransactionScope:
 
     def current(self) -> Block | None:
         """The block that the calling code is inside or was started from."""
-        for block in () if _blocks is None else _blocks.get():
+        for block in _blocks.get():
             if block.scope is self and block.has_begun:
                 return block
         return None
