@@ -1,7 +1,7 @@
 """A transactional producer's requests to its transaction coordinator and to group coordinators.
 
 The methods that send requests are generators for ``yield from``. They raise the errors that retrying cannot fix,
-and transaction_manager.py decides what those mean for the transaction.
+and manager.py decides what those mean for the transaction.
 """
 
 import random

@@ -1,6 +1,6 @@
-"""Begins, commits and aborts a producer's transactions, driving the state machine in transaction_state.py.
+"""Begins, commits and aborts a producer's transactions, driving the state machine in state.py.
 
-Operations run one at a time. transaction_coordinator.py sends their requests; this module decides when, and what a
+Operations run one at a time. coordinator.py sends their requests; this module decides when, and what a
 failure means for the transaction.
 
 A ``gen.coroutine`` runs the undecorated generator methods with ``yield from``.
