@@ -302,10 +302,30 @@ class ProducerThread:
     def stop(self, timeout_ms: float) -> None:
         """Flush, and wait until the threads have ended."""
         self.begin_closing(timeout_ms)
+        lost = self.join(timeout_ms / 1000)
+        if lost or not self.has_stopped(0):
+            raise self._timeout_error(lost, timeout_ms, " and may be lost")
+
+    def has_stopped(self, seconds: float) -> bool:
+        """Return whether every record and done-callback of a closing producer has finished within `seconds`."""
+        return not self._is_started or self.callbacks.thread.join(seconds)
+
+    def describe_unsent(self) -> str:
+        count = self._unsent_count()
+        return "%d unacknowledged records" % count if count else "its done-callbacks or last requests"
+
+    def abandon_records(self) -> None:
+        """Make a closing producer fail its remaining records now."""
+        if self._unsent_count():
+            self._close_by = clock.now()
+            # The step that takes this call may have read the earlier deadline.
+            self._post(lambda: self._io_loop.add_callback(self._fail_unsent))
+
+    def join(self, seconds: float) -> int:
+        """Wait for the threads of a closing producer, and return the number of records that closing has failed."""
         if not self._is_started:
-            return
-        deadline = clock.now() + timeout_ms / 1000 + OVERRUN_SECONDS
-        has_ended = self.callbacks.thread.join(deadline - clock.now())
+            return 0
+        has_ended = self.has_stopped(seconds + OVERRUN_SECONDS)
         if has_ended:
             self.thread.join(OVERRUN_SECONDS)
             for worker in [self.logs.worker, *self._executor.idle]:
@@ -313,8 +333,7 @@ class ProducerThread:
                     worker.thread.join(OVERRUN_SECONDS)
         lost = self._lost + (0 if has_ended else self._unsent_count())
         self._lost = 0
-        if lost or not has_ended:
-            raise self._timeout_error(lost, timeout_ms, " and may be lost")
+        return lost
 
     def close_if_patched(self) -> bool:
         """Flush and stop if monkey-patching has made these threads unusable for the caller. Return whether it has."""
@@ -464,6 +483,11 @@ class ProducerThread:
         futures.keep_quiet(closing).add_done_callback(lambda _: loop.stop())
         # It would wait forever for a coroutine that KeyboardInterrupt or SystemExit has cut short.
         loop.call_later(seconds + OVERRUN_SECONDS * 0.75, loop.stop)
+
+    def _fail_unsent(self) -> None:
+        self._step()
+        if self.producer.closing:
+            internal_api.fail_unsent(self.producer, DeadlineError("the process is exiting"))
 
     def _empty_inbox(self) -> None:
         while True:

@@ -19,11 +19,10 @@ from typing import Any
 from tornado import gen
 lazy from tornado.concurrent import Future
 
-from kiel.exc import DeadlineError, KielError
+from kiel.exc import DeadlineError
 from kiel.producing.batch import has_only_trace_headers
-from kiel.runtime import clock, escaping, futures
-
-log = escaping.logger(__name__)
+from kiel.runtime import clock, futures
+from kiel.runtime.exit_wait import ExitWait
 
 # How long to wait for the responses to requests in flight. Without idempotence, resending those duplicates records.
 RESPONSE_SECONDS = 1.0
@@ -52,13 +51,11 @@ class ExitFlush:
     """The last flush of `producer`, which is closed afterwards. Its ``unsent_count`` then counts the lost records.
 
     :param new_successor: returns an unconnected Producer with the same settings, which connects in the background
-    :param seconds: the longest that it may take
     """
 
-    def __init__(self, producer: Any, new_successor: Callable[[], Any], seconds: float) -> None:
+    def __init__(self, producer: Any, new_successor: Callable[[], Any]) -> None:
         self._producer = producer
         self._new_successor = new_successor
-        self._seconds = seconds
         self._receipts = {False: _Receipt(False), True: _Receipt(True)}
         self._moved = 0
 
@@ -69,41 +66,44 @@ class ExitFlush:
     def run(self) -> Future[None]:
         """Call this on a private event loop, when the process exits."""
         if self._producer._home.is_running_in_another_thread():
-            return self._wait_for_own_loop(clock.now() + self._seconds)
+            return self._wait_for_own_loop()
         return self.send()
 
     @gen.coroutine
-    def _wait_for_own_loop(self, deadline: float) -> Any:
+    def _wait_for_own_loop(self) -> Any:
         """A daemon thread's event loop keeps running at exit, and only needs time."""
         producer = self._producer
         flushes: list[Future[None]] = []
         producer.loop.add_callback(lambda: flushes.append(futures.keep_quiet(producer._flush(None))))
-        while clock.now() < deadline and not (flushes and flushes[0].done()):
-            yield gen.sleep(POLL_SECONDS)
+        with ExitWait(producer.brokers) as wait:
+            while wait.remaining_seconds and not (flushes and flushes[0].done()):
+                wait.announce_if_due(lambda: "%d unacknowledged records" % producer.unsent_count)
+                yield gen.sleep(POLL_SECONDS)
 
     @gen.coroutine
     def send(self) -> Any:
         """Send the records from this event loop. The producer's own must be stopped or blocked."""
-        began = clock.now()
-        deadline = began + self._seconds
+        with ExitWait(self._producer.brokers) as wait:
+            yield from self._send(wait)
+
+    def _send(self, wait: ExitWait) -> Any:
+        responses_due = clock.now() + min(wait.remaining_seconds, RESPONSE_SECONDS)
         # The other producers' time starts too, before this one blocks for its responses.
         yield gen.moment
         producer = self._producer
         successor = self._new_successor()
-        responses = producer._sender.stop_and_receive(min(deadline, began + RESPONSE_SECONDS))
+        responses = producer._sender.stop_and_receive(responses_due)
         yield successor.connect()
         # This lets it notice a replaced cluster, where the batches' producer id may be another's.
         successor.cluster.cluster_id = producer.cluster.cluster_id
-        self._move_records(successor, responses, deadline)
+        self._move_records(successor, responses, wait.deadline)
         calls = self._move_collections(successor)
-        try:
-            yield futures.within(deadline - clock.now(), futures.ended(list(calls.values())))
-        except gen.TimeoutError:
-            log.debug("produce_many() did not finish during the last flush")
-        try:
-            yield successor.close(max(0, deadline - clock.now()) * 1000)
-        except KielError as error:
-            log.debug("the last flush failed: %s", error)
+        yield wait.until(futures.ended(list(calls.values())), successor._describe_unsent)
+        yield wait.until(successor._flush(None), successor._describe_unsent)
+        # With no time left, this fails the remaining records. The successor logs every failure.
+        seconds = wait.remaining_seconds
+        closing = futures.ended([futures.keep_quiet(successor.close(seconds * 1000))])
+        yield wait.until(closing, successor._describe_unsent) if seconds else closing
         for tally, call in calls.items():
             tally.is_over = call.done() and call.exception() is None
         producer._outcomes.unsent.reset(self._moved - sum(each.acknowledged for each in self._receipts.values()))

@@ -13,6 +13,7 @@ is imported lazily, they run after all ``atexit`` functions, including ``logging
 
 import asyncio
 import atexit
+import contextlib
 import functools
 import os
 import sys
@@ -182,14 +183,15 @@ def _end_clients() -> None:
     try:
         if flushes:
             private_loop.restore_dns()
-            private_loop.run(lambda: gen.multi([each.run() for each in flushes]))
+            # Ctrl-C ends the wait, and each producer then logs its unsent records.
+            with contextlib.suppress(KeyboardInterrupt):
+                private_loop.run(lambda: gen.multi([each.run() for each in flushes]))
     finally:
         for each in hooks:
             each.at_exit()
         _leave_groups()
 
 
-# The default is bound now, because a lazy import cannot resolve while Python finalizes the client.
 class _AfterExitFunctions:
     """Calls `_at_exit` when atexit releases its arguments, which it does after the last exit function."""
 
@@ -205,6 +207,7 @@ else:
     atexit.register(_at_exit)
 
 
+# The default is bound now, because a lazy import cannot resolve while Python finalizes the client.
 def warn(client: object, emit: Callable[..., None] = warnings.warn) -> None:
     """Emit a ResourceWarning for a discarded, unclosed client. Python hides it by default; ``-X dev`` shows it."""
     name = type(client).__name__

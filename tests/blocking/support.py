@@ -14,6 +14,7 @@ from tests.support.embedded import ROOT
 # A script calls cluster("broker_down") to call that method in the test's process.
 HEADER = """
 import os, sys, kiel
+from kiel.runtime import exit_wait
 
 def cluster(method):
     print("cluster." + method, flush=True)
@@ -21,8 +22,8 @@ def cluster(method):
 
 BROKERS = %r
 producer = kiel.BlockingProducer(BROKERS, linger_ms=100000)
-# A busy machine must not run into this timeout.
-kiel.blocking.process_hooks.EXIT_TIMEOUT_MS = 30000
+# A busy machine must not cause this warning.
+exit_wait.NOTICE_SECONDS = 60
 """
 
 

@@ -129,7 +129,7 @@ def test_flush_at_exit_can_still_resolve_host_names(cluster):
 
 
 def test_exit_logs_unsent_records(refusing_address):
-    source = 'kiel.blocking.process_hooks.EXIT_TIMEOUT_MS = 100; producer.produce("orders", 1)'
+    source = 'exit_wait.TIMEOUT_MS = 100; producer.produce("orders", 1)'
     assert "exiting: 1 records were not acknowledged" in run_script(refusing_address, source)[1]
 
 

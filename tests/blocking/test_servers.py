@@ -23,10 +23,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.embedded]
 COUNT = 20
 
 PRODUCER = """
-import kiel.blocking.process_hooks
+import kiel
+from kiel.runtime import exit_wait
 
 # A busy machine must not run into this timeout.
-kiel.blocking.process_hooks.EXIT_TIMEOUT_MS = 60000
+exit_wait.TIMEOUT_MS, exit_wait.NOTICE_SECONDS = 60000, 60
 producer = kiel.BlockingProducer(%r, linger_ms=100000)
 """
 

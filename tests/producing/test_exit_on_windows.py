@@ -8,7 +8,7 @@ import pytest
 PROGRAM = """
 import asyncio, sys
 import kiel
-from kiel.clients import producer as producer_module
+from kiel.runtime import exit_wait
 
 _, broker, ending = sys.argv
 if ending == "selector loop":
@@ -17,7 +17,7 @@ elif sys.platform != "win32":
     # Tornado starts its selector thread for loops of this class.
     asyncio.ProactorEventLoop = asyncio.SelectorEventLoop
 # A process that waited for this timeout would fail the test.
-producer_module.LAST_MS = 600000
+exit_wait.TIMEOUT_MS, exit_wait.NOTICE_SECONDS = 600000, 600
 producer = kiel.Producer(broker, linger_ms=100000)
 
 async def main():

@@ -250,7 +250,12 @@ def test_close_reports_records_left_on_closed_event_loop(cluster, logbook):
 
 PROGRAM = """
 import asyncio, sys, kiel
+from kiel.runtime import exit_wait
 from tornado.ioloop import IOLoop
+
+exit_wait.NOTICE_SECONDS = 60  # for a busy machine
+if "outage" in sys.argv:
+    exit_wait.TIMEOUT_MS = 300
 
 async def main():
     producer = kiel.Producer(sys.argv[1])
@@ -286,7 +291,7 @@ def test_program_that_exits_without_close_delivers_its_records(cluster, argument
 @pytest.mark.real_time
 def test_program_exits_with_warning_when_records_are_never_acknowledged(cluster):
     cluster.push_errors("produce", ["REQUEST_TIMED_OUT"] * 1000)
-    assert run_without_close(cluster).startswith("10 unacknowledged records may be lost")
+    assert run_without_close(cluster, "outage").startswith("10 unacknowledged records may be lost")
 
 
 def test_garbage_collected_open_client_emits_resource_warning(cluster):

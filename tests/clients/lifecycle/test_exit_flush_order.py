@@ -14,10 +14,6 @@ WORKERS = """
 import atexit, concurrent.futures, multiprocessing, sys
 from tornado import ioloop
 import kiel
-from kiel.clients import producer
-from kiel.blocking import process_hooks
-
-producer.LAST_MS = process_hooks.EXIT_TIMEOUT_MS = 60000  # for a busy machine
 
 def work(brokers, name):
     atexit.register(lambda: blocking.produce("events", name + " exit function"))
@@ -48,7 +44,6 @@ import atexit, sys
 atexit.register(lambda: producer.produce("events", "last"))
 producer = kiel.BlockingProducer(sys.argv[1], linger_ms=60000)
 producer.produce("events", "first")
-sys.modules["kiel.blocking.process_hooks"].EXIT_TIMEOUT_MS = 60000  # for a busy machine
 """
 
 
@@ -79,9 +74,9 @@ def test_exit_flush_precedes_the_shutdown_of_logging(tmp_path, refusing_address)
     source = """
 import logging, sys
 import kiel
-from kiel.blocking import process_hooks
+from kiel.runtime import exit_wait
 
-process_hooks.EXIT_TIMEOUT_MS = 10
+exit_wait.TIMEOUT_MS = 10
 logging.basicConfig(filename=sys.argv[2], filemode="w")
 producer = kiel.BlockingProducer(sys.argv[1])
 producer.produce("events", 1)

@@ -12,11 +12,12 @@ import sys, threading
 from tornado import gen, ioloop, netutil
 import kiel
 from kiel.producing import exit_flush
-from kiel.clients import producer as producer_module
+from kiel.runtime import exit_wait
 
 _, broker, situation = sys.argv
 # A busy machine may be slow.
-producer_module.LAST_MS = 300 if situation == "outage" else 60000
+exit_wait.NOTICE_SECONDS = 60
+exit_wait.TIMEOUT_MS = 300 if situation == "outage" else 60000
 exit_flush.RESPONSE_SECONDS = 0 if situation == "no response" else 30
 options = {
     "in flight": dict(enable_idempotence=False),
