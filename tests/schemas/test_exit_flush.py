@@ -13,11 +13,11 @@ PROGRAM = """
 import sys
 from tornado import ioloop
 import kiel
-from kiel.clients import producer as producer_module
+from kiel.runtime import exit_wait
 from kiel.schemas import Avro, Registry
 
 _, broker, url = sys.argv
-producer_module.LAST_MS = 60000
+exit_wait.TIMEOUT_MS, exit_wait.NOTICE_SECONDS = 60000, 60
 producer = kiel.Producer(broker, Avro(Registry(url), {"type": "long"}))
 consumer = kiel.ManagedConsumer(broker, "billing", ["orders"])
 
