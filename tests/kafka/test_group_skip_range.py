@@ -72,9 +72,10 @@ class Group:
             member.kill()
             member.wait()
 
-    def skip(self, offsets, root=cache.ROOT):
+    def skip(self, offsets, root=cache.ROOT, options=()):
         """Return the exit status, the printed offsets and stderr."""
-        status, out, err = self._kiel(root, "groups", "skip", self._name, f"{self._name}:0={offsets}", "--yes")
+        records = f"{self._name}:0={offsets}"
+        status, out, err = self._kiel(root, "groups", "skip", self._name, records, "--yes", *options)
         return status, [json.loads(line)["offset"] for line in out.splitlines()], err
 
 
@@ -109,7 +110,7 @@ def test_release_0_20_skips_single_records_and_ignores_a_range(brokers, zookeepe
     group = Group(brokers, zookeeper, tmp_path, name, [1, -1, 2, -1, -1, 3])
     with group.stuck_member("hold", old if old_side == "member" else cache.ROOT) as handled:
         if old_side == "member":
-            status, printed, err = group.skip("1-4")
+            status, printed, err = group.skip("1-4", options=["--api-timeout-ms", "15000"])
             assert (status, printed, handled()) == (1, [], [1]) and "no member of group" in err
         assert group.skip("1", old if old_side == "command" else cache.ROOT)[:2] == (0, [1])
         block_until(lambda: handled() == [1, 2], 60)
