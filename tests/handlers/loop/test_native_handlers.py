@@ -86,7 +86,7 @@ async def test_transaction_of_another_task_leaves_the_running_batch(cluster):
     await until(lambda: calls)
     async with kiel.Producer(cluster.brokers, transactional_id="copier") as producer:
         assert await consumer.consume("u", timeout_ms=30000) == [0]
-        async with producer.transaction(consumer):
+        async with producer.transaction(consumer, topics=["u"]):
             pass
     assert [await consumer.committed(each) for each in "tu"] == [{0: None}, {0: 1}]
     await asyncio.gather(consumer.close(), loop)
