@@ -151,6 +151,34 @@ async def test_passes_over_sorted_lists_repeat_nothing_and_commit_no_untaken_rec
     logbook.expect(STOPPED_LOOP)
 
 
+class CheckingConsumer(kiel.SingleConsumer):
+    async def check_topic(self, topic):
+        await asyncio.sleep(0)
+
+
+@pytest.mark.parametrize("obstacle", ["check_topic", "pause", "cancel"])
+@async_test
+async def test_backward_loop_progresses_although_its_rest_is_fetched_again(logbook, obstacle):
+    kind = CheckingConsumer if obstacle == "check_topic" else kiel.SingleConsumer
+    with EmbeddedCluster(threaded=False) as cluster:
+        cluster.create_topic("t")
+        cluster.produce_many("t", ALL)
+        async with kind(cluster.brokers, auto_offset_reset="earliest", max_wait_time=20) as consumer:
+            taken = []
+            for _ in range(4):
+                taken += take(reversed(await consumer.consume("t", timeout_ms=LONG_MS)), 3)
+                if obstacle == "pause":
+                    consumer.pause("t")
+                    assert await consumer.consume("t", timeout_ms=0) == []
+                    consumer.resume("t")
+                elif obstacle == "cancel":
+                    assert consumer.consume("t").cancel()
+            assert taken == ALL[::-1]
+            assert await consumer.consume("t") == []
+            assert consumer.acknowledged == {"t": {0: 10}}
+    logbook.expect(STOPPED_LOOP)
+
+
 @async_test
 async def test_seek_redelivers_records_that_were_taken_out_of_order(logbook):
     async with member() as group:
