@@ -214,3 +214,35 @@ def test_offer_keeps_no_finished_list_alive(count):
         assert reference() is None
     finally:
         gc.enable()
+
+
+def at_each_line(function, action):
+    """Call `action` wherever another thread could run during `function`."""
+
+    def trace(frame, event, _):
+        action()
+        return trace
+
+    earlier = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        return function()
+    finally:
+        sys.settrace(earlier)
+
+
+@pytest.mark.parametrize("begin", [iter, reversed])
+def test_loop_that_a_thread_is_beginning_has_not_stopped(begin):
+    offer, batch = offered()
+    seen = []
+    at_each_line(lambda: begin(batch), lambda: seen.append(offer.untaken()))
+    assert seen and not any(seen)
+
+
+@pytest.mark.parametrize("line", range(12))
+def test_loop_that_a_thread_begins_during_the_next_call_has_not_stopped(line):
+    offer, batch = offered()
+    assert batch
+    lines = itertools.count()
+    loops = []
+    assert not at_each_line(offer.untaken, lambda: next(lines) == line and loops.append(iter(batch)))
