@@ -96,6 +96,9 @@ class ProcessingContext:
         """Whether ``stop_at`` has set an end for the partition."""
         return False
 
+    def track(self, work: asyncio.Future[Any], description: str) -> None:
+        """Make ``kiel groups pause`` wait for the application's `work`. A share group cannot be paused."""
+
     def _is_outage(self) -> bool:
         return bool(self.consumer.cluster.is_out_of_reach)
 
@@ -203,6 +206,9 @@ class GroupProcessingContext(ProcessingContext):
     def is_bounded(self, source: TP) -> bool:
         reader = self.group.assignment.reader(source)
         return reader is not None and reader.limit is not None
+
+    def track(self, work: asyncio.Future[Any], description: str) -> None:
+        self.group.assignment.running_work.track(work, description)
 
     def _is_outage(self) -> bool:
         return super()._is_outage() or bool(self.group.member.in_doubt)

@@ -24,7 +24,7 @@ from kiel.handlers.process.context import ProcessingContext
 from kiel.handlers.process.recurring_errors import REFUSED_RECORD_STEP
 from kiel.handlers.process.transactional_output import RECORD_ERRORS
 from kiel.handlers.tracker.partition_state import DONE, Task
-from kiel.runtime import clock, escaping, futures
+from kiel.runtime import clock, escaping, futures, running_work
 from kiel.runtime.log_once import INTERVAL_SECONDS, LogOnce
 from kiel.type_aliases import TP
 lazy from kiel.producing.producer_interface import RecordMetadata
@@ -266,13 +266,19 @@ class FailurePolicy:
 
     async def _call(self, setting: str, action: Callable[..., Any], task: Task, error: BaseException) -> None:
         callback = asyncio.current_task()
+        assert callback is not None
+        self._context.track(callback, running_work.FAILURE_CALLBACK)
         _CALLBACK.set(callback)
         self._callbacks[callback] = task
         try:
             with convert_base_exceptions(setting):
-                await resolve(setting, action(task.record, error), futures.shielded)
+                await resolve(setting, action(task.record, error), self._await_uncancellable)
         finally:
             del self._callbacks[callback]
+
+    def _await_uncancellable(self, work: asyncio.Future[Any]) -> Awaitable[Any]:
+        self._context.track(work, running_work.FAILURE_CALLBACK)
+        return futures.shielded(work)
 
 
 def _refusal(failure: Exception, what: str, setting: str) -> Exception | None:
