@@ -21,7 +21,7 @@ from kiel.exc import ClosedError, ConfigurationError, KielError, ZooKeeperError
 from kiel.runtime import clock, futures
 from kiel.zookeeper import shares
 from kiel.zookeeper.bridge import Bridge
-from kiel.zookeeper.group_pause import PAUSED
+from kiel.zookeeper.group_pause import PAUSED, PAUSING
 from kiel.zookeeper.party import read_json
 from kiel.zookeeper.secure_defaults import kazoo_options
 from kiel.zookeeper.validation import check_hosts, check_interpreter, check_name, invalid_options
@@ -37,11 +37,15 @@ class AccessDenied(ZooKeeperError):
 
 
 class GroupState(NamedTuple):
-    """``members`` is {name: {topic: [owned partitions]}}. ``confirmed`` are those that have seen the current pause."""
+    """``members`` is {name: {topic: [owned partitions]}}. ``confirmed`` are those that have confirmed the pause.
+
+    ``pausing`` is {name: what it is waiting for} for the members that have seen the pause, but not confirmed it yet.
+    """
 
     members: dict[str, dict[str, list[int]]]
     is_paused: bool
     confirmed: frozenset[str]
+    pausing: Mapping[str, str] = frozendict()
 
     @property
     def active(self) -> list[str]:
@@ -115,12 +119,17 @@ class GroupInspector:
         """Return the GroupState. The owners are read last, because a member claims nothing after its confirmation."""
         pause, names = yield _all([self._stat(group, PAUSED), self.member_names(group)])
         confirmed = []
+        pausing = {}
         if pause is not None:
             texts = yield _all([self._text("%s/%s/members/%s" % (self._root, group, name)) for name in names])
-            pause_ids = [read_json(text.encode()).get(PAUSED) for text in texts]
-            confirmed = [name for name, pause_id in zip(names, pause_ids) if pause_id == pause.czxid]
+            for name, text in zip(names, texts):
+                fields = read_json(text.encode())
+                if fields.get(PAUSED) == pause.czxid:
+                    confirmed.append(name)
+                elif PAUSING in fields:
+                    pausing[name] = str(fields[PAUSING])
         members = yield self._owned_by(group, names)
-        return GroupState(members, pause is not None, frozenset(confirmed))
+        return GroupState(members, pause is not None, frozenset(confirmed), pausing)
 
     @futures.public_coroutine
     def members(self, group: str) -> Any:

@@ -2,8 +2,10 @@
 
 1. ``kiel groups pause`` creates the group's persistent ``paused`` znode, and ``resume`` deletes it.
 2. A member looks for that znode after it has joined, and watches it. While it exists, the member is assigned nothing.
-3. The member then confirms the pause: its own znode gets ``paused``, the zxid that created the ``paused`` znode.
-4. The pause is complete when every member has confirmed it, and no owner znode is left.
+3. The member waits for the application's running work, commits, and releases its partitions. Meanwhile, its own znode
+   has ``pausing``, which describes what it is waiting for.
+4. The member then confirms the pause: its own znode gets ``paused``, the zxid that created the ``paused`` znode.
+5. The pause is complete when every member has confirmed it, and no owner znode is left. kiel 0.21 confirms at step 2.
 
 Paused members recommit the group's offsets, and Kafka keeps whichever commit arrives last. A recommit and a reset
 therefore hold a PauseLock.
@@ -24,9 +26,16 @@ log = escaping.logger(__name__)
 # The znode's name under the group's own, and the field in a member's znode
 PAUSED = "paused"
 
+# The field in the znode of a member that has yet to confirm the pause, and its value once the application is idle
+PAUSING = "pausing"
+HANDOVER = "its last commit and the release of its partitions"
+
 
 class GroupPause:
     """``id`` identifies the pause that the last ``refresh`` found, and is None without one.
+
+    ``consumers`` has a function for each consumer that follows this allocator. It describes what the consumer must
+    finish before the pause is confirmed, or returns None.
 
     :param root: the group's znode
     :param on_change: called when the pause may have begun or ended
@@ -35,9 +44,35 @@ class GroupPause:
     def __init__(self, link: Link, root: str, group: str, on_change: Callable[[], None]) -> None:
         self.path = "%s/%s" % (root, PAUSED)
         self.id: int | None = None
+        self.consumers: list[Callable[[], str | None]] = []
+        self._reported: dict[str, Any] = {}
         self._link = link
         self._group = group
         self._on_change = on_change
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether the last ``report`` has named something that the member is waiting for."""
+        return PAUSING in self._reported
+
+    @property
+    def has_news(self) -> bool:
+        return self._fields() != self._reported
+
+    def report(self) -> dict[str, Any]:
+        """Return the fields for the member's znode."""
+        self._reported = self._fields()
+        return self._reported
+
+    def _fields(self) -> dict[str, Any]:
+        if self.id is None:
+            return {}
+        # Without partitions, no new work can begin.
+        if self._reported.get(PAUSED) != self.id:
+            for describe in self.consumers:
+                if awaited := describe():
+                    return {PAUSING: awaited}
+        return {PAUSED: self.id}
 
     @gen.coroutine
     def refresh(self) -> Any:
