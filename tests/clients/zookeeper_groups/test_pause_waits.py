@@ -224,6 +224,17 @@ async def test_max_poll_interval_does_not_complete_a_pause(group, logbook):
     logbook.allow("a rebalance has waited")
 
 
+@async_test
+async def test_uncommitted_batch_of_an_unsubscribed_topic_does_not_delay_a_pause(group, logbook):
+    group.produce(1)
+    async with group.admin() as admin, group.member(autocommit=False) as member:
+        assert await until(lambda: member.consume("t")) == [0]
+        member.unsubscribe()
+        await until(lambda: not owns_partition(group))
+        await admin.pause_group("g")
+        assert (await admin.describe_groups("g"))["g"].state == "Paused"
+
+
 @pytest.mark.parametrize("kind", ["kiel", "subclass"])
 @async_test
 async def test_resume_during_the_wait_repeats_nothing(group, kind):
