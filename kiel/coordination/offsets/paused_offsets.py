@@ -12,15 +12,11 @@ from typing import Any
 from kazoo.exceptions import KazooException, NoAuthError, NoNodeError
 from tornado import gen
 
-from kiel.coordination.offsets.commits import Committed
+from kiel.coordination.offsets.coordinator_channel import CoordinatorChannel
 from kiel.coordination.offsets.offset_recommit import STEPS
 from kiel.coordination.partition_lists import chunks
-from kiel.exc import BrokerConnectionError, KielError
-from kiel.groups.protocol import by_topic, committed_by_topic
-from kiel.protocol import errors
-from kiel.protocol.coordinator import GroupCoordinatorRequest
-from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
-from kiel.protocol.offset_fetch import LISTS_ALL, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
+from kiel.exc import KielError
+from kiel.protocol.offset_fetch import LISTS_ALL, OffsetFetchRequest
 from kiel.runtime import clock, escaping, futures
 from kiel.runtime.log_once import LogOnce
 from kiel.zookeeper.group_pause import PauseLock
@@ -48,9 +44,6 @@ WARN_AFTER_FAILURES = 5
 FAILING = (
     "group %s is paused and cannot refresh its committed offsets, which may expire (offsets.retention.minutes): %r"
 )
-
-# The topic was deleted, or Kafka 0.9 has no offset for the partition.
-_UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
 
 
 class PausedOffsets:
@@ -115,27 +108,27 @@ class PausedOffsets:
         if not link.has_session:
             return False
         session_id = link.session_id
-        coordinator_id = yield self._find_coordinator()
+        channel = CoordinatorChannel(self._client, self._group, LANE)
         lock = PauseLock(link.call, self._allocator.pause.path, self._allocator.consumer_name)
         try:
-            connection = yield self._client.cluster.connection(coordinator_id, LANE)
+            connection = yield channel.connect()
             if (yield lock.attempt()):
                 return False
             # A partition's owner may be committing. Nobody becomes an owner during the pause.
             owned = yield self._owned()
-            commits = yield self._fetch(connection)
+            commits = yield channel.fetch(self._wanted(connection), require_stable=True)
             codes: list[int] = []
             for some in chunks(sorted(commits.keys() - owned), BATCH_SIZE):
                 if session_id != link.session_id or not link.session.is_certain(clock.now()) or self._client.closing:
                     return False
-                codes += yield self._commit(connection, {tp: commits[tp] for tp in some})
-            self._raise_first(codes)
+                codes += (yield channel.commit({tp: commits[tp] for tp in some})).values()
+            channel.raise_first(codes)
             return True
         except NoNodeError:
             # The group was resumed.
             return False
         finally:
-            self._client.cluster.disconnect(coordinator_id, LANE)
+            channel.disconnect()
             yield self._release(lock, session_id)
 
     @gen.coroutine
@@ -160,54 +153,8 @@ class PausedOffsets:
             owned.update([(topic, number) for number in (yield self._allocator.owners.owned(topic))])
         return owned
 
-    @gen.coroutine
-    def _find_coordinator(self) -> Any:
-        cluster = self._client.cluster
-        candidates = cluster.in_turn(LANE)
-        if not candidates:
-            raise BrokerConnectionError("any broker", "resolve", "no broker is known")
-        cluster.was_asked(LANE, candidates[0])
-        try:
-            connection = yield cluster.connection(candidates[0], LANE)
-            response = yield connection.send(GroupCoordinatorRequest(coordinator_keys=[self._group]))
-        finally:
-            cluster.disconnect(candidates[0], LANE)
-        found = response.coordinator(self._group)
-        self._raise_first([found.error_code])
-        if found.node_id not in cluster.brokers:
-            yield cluster.heal()
-        return found.node_id
-
-    @gen.coroutine
-    def _fetch(self, connection: Connection) -> Any:
-        """Return {tp: Committed}. Where the broker can list them, that includes the offsets of retry topics."""
-        topics = None
-        if connection.versions[OffsetFetchRequest.key][1] < LISTS_ALL:
-            listed = [(topic, number) for topic, numbers in self._allocator.shared.items() for number in numbers]
-            topics = [
-                OffsetFetchRequestTopic(name=topic, partition_indexes=numbers)
-                for topic, numbers in by_topic(sorted(listed)).items()
-            ]
-        asked = OffsetFetchRequestGroup(group_id=self._group, topics=topics)
-        group = (yield connection.send(OffsetFetchRequest(groups=[asked], require_stable=True))).group(self._group)
-        entries = [(topic.name, each) for topic in group.topics for each in topic.partitions]
-        commits = {
-            (name, each.partition_index): Committed(each.committed_offset, each.committed_leader_epoch, each.metadata)
-            for name, each in entries
-            if each.committed_offset >= 0 and not each.error_code
-        }
-        # Old brokers report the group's error on every partition.
-        self._raise_first([group.error_code] + ([] if commits else [each.error_code for _, each in entries]))
-        return commits
-
-    @gen.coroutine
-    def _commit(self, connection: Connection, commits: dict[TP, Committed]) -> Any:
-        """Return the partitions' error codes."""
-        topics = committed_by_topic(commits, OffsetCommitRequestTopic, OffsetCommitRequestPartition)
-        response = yield connection.send(OffsetCommitRequest(group_id=self._group, topics=topics))
-        return [each.error_code for topic in response.named_topics() for each in topic.partitions]
-
-    def _raise_first(self, codes: list[int]) -> None:
-        for code in codes:
-            if code and code != _UNKNOWN:
-                raise errors.exception(code, about="group %s" % self._group)
+    def _wanted(self, connection: Connection) -> list[TP] | None:
+        """Where the broker can list all offsets, that includes those of retry topics."""
+        if connection.versions[OffsetFetchRequest.key][1] >= LISTS_ALL:
+            return None
+        return [(topic, number) for topic, numbers in self._allocator.shared.items() for number in numbers]
