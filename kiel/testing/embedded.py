@@ -333,6 +333,9 @@ class EmbeddedCluster(ClusterHelpers):
 
         A failed request has no effect, except that UNKNOWN_MEMBER_ID removes the member from its group.
 
+        The requests that find and read the marker of ``kiel groups pause`` get no errors and are not tracked, unless
+        ``set_coordinator()`` has named its group id, ``GROUP.kiel-pause``.
+
         :param api: a name ("produce"), an API key or a kiel request class
         :param errors: a list of error names ("NOT_LEADER_OR_FOLLOWER"), codes or entries of ``kiel.protocol.errors``. 0
             responds normally, and ``DISCONNECT`` closes the connection
