@@ -566,7 +566,7 @@ def test_admin_examples_create_topics_and_reset_offsets(kafka, capsys, monkeypat
     assert lines[0] == "1" and "visits visits: TOPIC_ALREADY_EXISTS" in lines[1] and lines[2] == "orders created"
 
 
-@with_blocks("docs/admin.rst", "pause_group")
+@with_blocks("docs/groups.rst", "pause_group")
 def test_pause_example_resumes_the_group_after_a_failure(application, kiel_cluster, kiel_zookeeper, logbook, code):
     servers = {"brokers": kiel_cluster.brokers, "zk_hosts": kiel_zookeeper.hosts}
 
