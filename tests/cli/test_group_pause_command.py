@@ -1,12 +1,16 @@
 """``kiel groups pause`` and ``resume``, and how the other commands treat a paused group."""
 
+import asyncio
+import contextlib
 import json
 import signal
+import threading
 import uuid
 
 import pytest
 from kazoo.security import READ_ACL_UNSAFE, make_digest_acl
 
+import kiel
 from tests.support import commands
 from tests.support.group_znodes import add_group, session
 from tests.support.secrets import PASSWORD
@@ -93,3 +97,89 @@ def test_pause_needs_credentials_and_gets_the_acl_of_the_group(kiel_cluster, kie
         assert run("pause")[0] == 0
         assert client.get_acls(chroot + ROOT + "/paused")[0] == acl
         assert run("resume")[0] == 0
+
+
+# -- groups that Kafka coordinates
+
+
+@pytest.fixture
+def managed(kiel_cluster, kiel_cli):
+    """Runs ``kiel groups``. A ManagedConsumer has committed the only order for the group billing."""
+    kiel_cluster.create_topic("orders", 1)
+    kiel_cluster.produce("orders", 1)
+    assert kiel_cli(kiel_cluster, "consume", "orders", "--group", "billing", "--from", "earliest", "-e")[0] == 0
+    return lambda line: kiel_cli(kiel_cluster, "groups", *line.split())
+
+
+@contextlib.contextmanager
+def running_member(cluster):
+    """A member that is stable, on an event loop in another thread."""
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+
+    async def start():
+        member = kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"])
+        await member.connect()
+        await member.wait_until_ready()
+        return member
+
+    async def close(member):
+        await member.close()
+
+    try:
+        member = asyncio.run_coroutine_threadsafe(start(), loop).result()
+        try:
+            yield member
+        finally:
+            asyncio.run_coroutine_threadsafe(close(member), loop).result()
+    finally:
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join()
+        loop.close()
+
+
+def test_paused_managed_group_is_shown_and_can_be_reset_but_not_deleted(managed):
+    assert managed("pause billing")[:2] == (0, "billing: paused\n")
+    for command, text in ("list", "Paused"), ("describe billing", "Paused"), ("lag", "(paused)"):
+        status, out, err = managed(command)
+        assert (status, err) == (0, "") and text in out and "kiel-pause" not in out, command
+    assert managed("reset billing --to 0 --yes")[0] == 0
+    status, _, err = managed("delete billing --yes")
+    assert status == 1 and "billing is paused" in err
+    assert managed("resume billing") == (0, "billing: resumed\n", "")
+    assert "paused" not in managed("lag")[1] and "Empty" in managed("list")[1]
+    assert managed("delete billing --yes")[0] == 0
+
+
+def test_lag_shows_a_pause_that_was_only_stored(kiel_cluster, managed, logbook):
+    with running_member(kiel_cluster):
+        assert managed("reset billing.kiel-pause --offsets orders:0=1:kiel-pause=paused --yes")[0] == 0
+        _, out, err = managed("lag billing")
+        assert "(pausing)" in out and "pause of group billing is incomplete" in err
+        assert managed("pause billing")[0] == 0
+        _, out, err = managed("lag billing")
+        assert "(paused)" in out and err == ""
+    logbook.allow("group billing is paused")
+
+
+def test_lag_of_several_groups_shows_which_is_paused(kiel_cluster, kiel_cli, managed):
+    assert kiel_cli(kiel_cluster, "consume", "orders", "--group", "audit", "--from", "earliest", "-e")[0] == 0
+    assert managed("pause billing")[0] == 0
+    lags = json.loads(managed("lag --json")[1])
+    assert {name: each["orders"]["0"]["is_paused"] for name, each in lags.items()} == {"audit": False, "billing": True}
+
+
+def test_lag_names_the_topics_that_it_may_not_describe(kiel_cluster, managed, logbook):
+    with running_member(kiel_cluster):
+        kiel_cluster.topic_error("orders", "TOPIC_AUTHORIZATION_FAILED")
+        status, _, err = managed("lag billing")
+        kiel_cluster.topic_error("orders", 0)
+    assert status == 0 and "the lag of orders is missing" in err
+    logbook.allow("orders")
+
+
+def test_lag_explains_a_group_without_rows(managed):
+    assert managed("delete-offsets billing orders --yes")[0] == 0
+    status, _, err = managed("lag billing")
+    assert status == 0 and "no lag is shown for group billing" in err and "Describe" in err

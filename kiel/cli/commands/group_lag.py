@@ -17,7 +17,7 @@ from kiel.clients.admin.group_snapshot import for_each
 from kiel.clients.admin.groups import NOT_FOUND, ZOOKEEPER, is_unknown_group
 from kiel.clients.admin.lag_inspector import LagInspector, Owners
 from kiel.clients.admin.per_resource_results import Results, checked, failures, is_error, successes
-from kiel.exc import AdminError, BrokerError, DeadlineError, KielError
+from kiel.exc import MOST_NAMED, AdminError, BrokerError, DeadlineError, KielError
 from kiel.type_aliases import TP
 from kiel.zookeeper.group_inspector import AccessDenied
 
@@ -27,12 +27,21 @@ CLEAR = "\x1b[H\x1b[2J"
 # {topic: {partition: lag}}
 type Lag = dict[str, dict[int, GroupLag]]
 
-# {warning about unknown ages or owners: its cause}
-type Omissions = dict[str, KielError]
+# {warning about what the table lacks: the error that caused it, if any}
+type Omissions = dict[str, KielError | None]
 
 COLUMNS = ("GROUP", "TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "AGE", "OWNER")
 
 CONCURRENT_GROUPS = 4
+
+_INCOMPLETE_PAUSE = (
+    "the pause of group %s is incomplete, and its members may still be consuming; `kiel groups pause` completes it, "
+    "and `kiel groups resume` ends it"
+)
+_DENIED_TOPICS = "group %s: the lag of %s is missing, because this principal lacks the Describe permission on the topic"
+_NO_TOPICS = (
+    "no lag is shown for %s: there are no offsets, or this principal lacks the Describe permission on the topics"
+)
 
 
 class PartitionLag(NamedTuple):
@@ -70,7 +79,7 @@ async def _show(args: argparse.Namespace, admin: LagInspector) -> None:
         if refresh == 0:
             warnings = await _warnings(args, admin, listed, results)
         omissions: Omissions = {}
-        detailed = await _all_with_details(admin, found, omissions)
+        detailed = await _all_with_details(admin, found, omissions, args.topic)
         if clears_screen:
             output.show(CLEAR + datetime.datetime.now().strftime("%H:%M:%S"))
         rows = [
@@ -110,7 +119,7 @@ async def _lags(args: argparse.Namespace, admin: LagInspector, groups: list[str]
 
 
 async def _all_with_details(
-    admin: LagInspector, lags: Mapping[str, Lag], omissions: Omissions
+    admin: LagInspector, lags: Mapping[str, Lag], omissions: Omissions, topics: list[str] | None
 ) -> dict[str, dict[str, dict[int, PartitionLag]]]:
     """Look up a few groups at a time, so that none spends its time limit behind the others' fetches."""
     slots = asyncio.Semaphore(CONCURRENT_GROUPS)
@@ -118,7 +127,7 @@ async def _all_with_details(
     async def look_up(group: str) -> dict[str, dict[int, PartitionLag]]:
         omitted: Omissions = {}
         async with slots:
-            detailed = await _with_details(admin, group, lags[group], omitted)
+            detailed = await _with_details(admin, group, lags[group], omitted, topics)
         omissions.update(omitted)
         if any(isinstance(error, DeadlineError) for error in omitted.values()):
             # Each timeout adds a slot, so that the wait for a failing broker does not grow with every group.
@@ -129,10 +138,13 @@ async def _all_with_details(
 
 
 async def _with_details(
-    admin: LagInspector, group: str, lag: Lag, omissions: Omissions
+    admin: LagInspector, group: str, lag: Lag, omissions: Omissions, topics: list[str] | None
 ) -> dict[str, dict[int, PartitionLag]]:
     """Add the ages and owners. Add a warning to `omissions` if some could not be determined."""
     ages, owners = await asyncio.gather(_ages(admin, group, lag, omissions), _owners(admin, group, omissions))
+    unlisted = {topic for topic, _ in owners.members} - lag.keys()
+    if unlisted and not topics and (denied := await admin.denied_topics(unlisted)):
+        omissions[_DENIED_TOPICS % (group, ", ".join(denied))] = None
 
     def detailed(tp: TP, each: GroupLag) -> PartitionLag:
         member = owners.members.get(tp)
@@ -165,10 +177,15 @@ async def _ages(admin: LagInspector, group: str, lag: Lag, omissions: Omissions)
 
 async def _owners(admin: LagInspector, group: str, omissions: Omissions) -> Owners:
     try:
-        return await admin.owners(group)
+        owners = await admin.owners(group)
     except KielError as error:
         omissions["group %s: OWNER is unknown: %s" % (group, error)] = error
         return Owners({})
+    if owners.pause_error is not None:
+        omissions["cannot tell whether group %s is paused: %s" % (group, owners.pause_error)] = owners.pause_error
+    if owners.is_paused and owners.members:
+        omissions[_INCOMPLETE_PAUSE % group] = None
+    return owners
 
 
 def _committed_topics(lag: Lag) -> list[str]:
@@ -203,5 +220,10 @@ async def _warnings(
         return await zookeeper_offsets.warning(args, admin, name, args.topic or list(lag))
 
     names = args.groups or [each.name for each in listed.values() if each.kind == ZOOKEEPER]
-    warnings += (await for_each(names, storage_warning)).values()
+    by_storage = await for_each(names, storage_warning)
+    warnings += by_storage.values()
+    # Kafka omits the offsets of such topics without an error.
+    empty = [name for name, lag in successes(results).items() if not (lag or by_storage.get(name))]
+    if empty:
+        warnings.append(_NO_TOPICS % ", ".join("group " + name for name in empty[:MOST_NAMED]))
     return [text for text in warnings if text]

@@ -6,11 +6,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kiel.clients.admin import Admin
-from kiel.clients.admin.groups import SHARE, is_unknown_group
+from kiel.clients.admin.groups import SHARE, is_managed, is_unknown_group
 from kiel.clients.admin.per_resource_results import Results, successes
 from kiel.clients.admin.request_router import Routes
+from kiel.coordination.members import pause_marker
 from kiel.coordination.partition_lists import chunks
-from kiel.exc import KielError
+from kiel.exc import AuthorizationError, KielError
 from kiel.protocol.coordinator import GROUP
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.runtime import clock
@@ -48,6 +49,7 @@ class _Snapshot:
     groups: Results = field(default_factory=dict)
     zookeeper: dict[str, GroupState] = field(default_factory=dict)
     commits: dict[str, Results] = field(default_factory=dict)
+    unmarked: set[str] = field(default_factory=set)  # the groups without a visible pause marker
     topics: Results = field(default_factory=dict)
     offsets: dict[int, Results] = field(default_factory=dict)  # by timestamp
 
@@ -96,10 +98,22 @@ class GroupSnapshot(Admin):
         snapshot.coordinators = {} if isinstance(routes, KielError) else successes(routes)
         commits = await for_each(names, lambda name: self._within(deadline, self._committed(name, deadline, tps)))
         snapshot.commits.update(successes(commits))
+        if pause_marker.is_supported(self.cluster):
+            await self._read_unmarked([name for name in names if is_managed(described[name])], deadline)
         if self._observer is not None:
             snapshot.zookeeper.update(successes(await for_each(names, lambda n: self._zookeeper_state(n, deadline))))
 
+    async def _read_unmarked(self, names: list[str], deadline: float) -> None:
+        """Most groups have no pause marker, and one description shows that for many."""
+        markers = await self._describe_kafka_groups([name + pause_marker.GROUP_SUFFIX for name in names], deadline)
+        for name, each in markers.items():
+            if is_unknown_group(each) or isinstance(each, AuthorizationError):
+                self._snapshot.unmarked.add(name.removesuffix(pause_marker.GROUP_SUFFIX))
+
     # -- Admin's lookups
+
+    async def _marker(self, group: str, deadline: float) -> Results:
+        return {} if group in self._snapshot.unmarked else await super()._marker(group, deadline)
 
     async def _at_coordinators(self, groups: list[str], key_type: int = GROUP) -> Routes:
         known = self._snapshot.coordinators
