@@ -119,7 +119,7 @@ def running_member(cluster):
     thread.start()
 
     async def start():
-        member = kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"])
+        member = kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"], autocommit=False)
         await member.connect()
         await member.wait_until_ready()
         return member
@@ -171,6 +171,8 @@ def test_lag_of_several_groups_shows_which_is_paused(kiel_cluster, kiel_cli, man
 
 
 def test_lag_names_the_topics_that_it_may_not_describe(kiel_cluster, managed, logbook):
+    # Kafka would omit the topic's offsets.
+    assert managed("delete-offsets billing orders --yes")[0] == 0
     with running_member(kiel_cluster):
         kiel_cluster.topic_error("orders", "TOPIC_AUTHORIZATION_FAILED")
         status, _, err = managed("lag billing")
