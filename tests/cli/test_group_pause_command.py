@@ -93,3 +93,8 @@ def test_pause_needs_credentials_and_gets_the_acl_of_the_group(kiel_cluster, kie
         assert run("pause")[0] == 0
         assert client.get_acls(chroot + ROOT + "/paused")[0] == acl
         assert run("resume")[0] == 0
+        acl[1] = make_digest_acl("operator", PASSWORD, read=True, write=True, create=True, delete=True)
+        client.set_acls(chroot + ROOT, acl)
+        status, _, err = run("pause")
+        assert status == 1 and "requires the ADMIN permission" in err
+        assert not client.exists(chroot + ROOT + "/paused")
