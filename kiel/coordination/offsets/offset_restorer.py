@@ -1,7 +1,7 @@
 """Commits vanished offsets again, as far as ``Member.offset_to_restore`` asks for that.
 
 Once a classic member has joined a group, Kafka counts the retention of all its offsets from when the group became
-empty. The commits of workers with `partitions` do not postpone that.
+empty. The commits of GroupedConsumers, and of workers with `partitions`, do not postpone that.
 """
 
 from typing import Any
@@ -22,13 +22,13 @@ log = escaping.logger(__name__)
 
 VANISHED = (
     "group %s: the committed offsets of %s have vanished; committing them again. Kafka expires even recent offsets "
-    "if a member has ever joined the group, so give workers with partitions= a group id of their own, and check the "
-    "offsets of stopped workers. To delete offsets, stop the workers first"
+    "if a client has ever joined the group through Kafka, so give such clients another group id, and check the "
+    "offsets of stopped consumers. To delete offsets, stop the consumers first"
 )
 NOT_RESTORED = (
-    "group %s: the committed offsets of %s have vanished, so the next worker starts according to auto_offset_reset. "
-    "Kafka expires even recent offsets if a member has ever joined the group, so give workers with partitions= a "
-    "group id of their own. Unless you deleted these offsets or their topic, stop the workers and run "
+    "group %s: the committed offsets of %s have vanished, so the next owner starts according to auto_offset_reset. "
+    "Kafka expires even recent offsets if a client has ever joined the group through Kafka, so give such clients "
+    "another group id. Unless you deleted these offsets or their topic, stop the consumers and run "
     "`kiel groups reset %s --workers-stopped %s`"
 )
 
