@@ -80,10 +80,10 @@ class OwnOffsetsConsumer(BaseConsumer):
 class OwnGroupConsumer(OwnOffsetsConsumer):
     """Gets its partitions from its own PartitionAllocator."""
 
-    def __init__(self, brokers, group, zk_hosts, **options):
+    def __init__(self, brokers, group, zk_hosts, session_timeout_ms=LONG_SESSION_MS, **options):
         super().__init__(brokers, group, **options)
         self.allocator = PartitionAllocator(
-            zk_hosts, group, self.name, on_rebalance=self.synced_offsets.clear, session_timeout_ms=LONG_SESSION_MS
+            zk_hosts, group, self.name, on_rebalance=self.synced_offsets.clear, session_timeout_ms=session_timeout_ms
         )
 
     @property

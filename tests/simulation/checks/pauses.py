@@ -1,4 +1,4 @@
-"""A paused ZooKeeper group handles nothing, and a reset during the pause replays exactly its range."""
+"""No handler runs in a paused group, and a reset during the pause replays exactly its range."""
 
 import collections
 import math
@@ -9,7 +9,8 @@ from tests.simulation.history import APPLIED, CLOSING, DISTURBED, FAULT, Violati
 GROUP_PAUSED = "group paused"
 # A kind of Condition, whose subject is a Replay: from the call of resume_group() until the group has caught up
 REPLAYING = "replaying after a reset"
-# A kind of Condition, whose subject is a Handled
+# Kinds of Condition, whose subject is a Handled: one call of a handler, and the instant at which it has succeeded
+HANDLING = "handler running"
 HANDLED = "record handled"
 # A kind of Condition, whose subject is a process: the coordinator got its commit after it had closed the connection
 ABANDONED_COMMIT = "abandoned commit received"
@@ -29,16 +30,21 @@ def _handled(history, start, end, exempt):
 
 
 def _stragglers(history, pause):
-    """Return the processes that a fault froze or closed abruptly before the pause, and that may still have a batch."""
-    return history.subjects(DISTURBED, -math.inf, pause.start)
+    """Return the processes that a fault froze or stopped before the pause, and that may still have a batch."""
+    return history.subjects(DISTURBED, -math.inf, pause.start) + history.subjects(CLOSING, -math.inf, pause.start)
 
 
 def paused_group_handles_nothing(history):
     for pause in _periods(history, GROUP_PAUSED):
         yield APPLIED
-        for each in _handled(history, pause.start, pause.end, _stragglers(history, pause)):
-            process, record_id = each.subject
-            yield Violation("record handled during a pause", f"{process} handled r{record_id} at {each.start:.3f}")
+        stragglers = _stragglers(history, pause)
+        for call in _periods(history, HANDLING):
+            process, record_id = call.subject
+            if call.start < pause.end and pause.start < call.end and process not in stragglers:
+                text = f"{process} handled r{record_id} from {call.start:.3f} to {call.end:.3f}"
+                yield Violation(
+                    "handler running during a pause", f"{text}; paused at {pause.start:.3f}"
+                )
 
 
 def reset_replays_exactly_its_range(history):

@@ -1,20 +1,24 @@
-"""An operator pauses a busy ZooKeeper group, resets it and resumes it, while members start, stop and expire."""
+"""An operator pauses a busy consumer group, resets it and resumes it, while members start, stop and expire."""
 
 import asyncio
 import contextlib
 import functools
 
+from tornado import gen
+
 import kiel
+from kiel.coordination.standalone import allocator_handover
 from tests.simulation import situations
-from tests.simulation.checks.pauses import ABANDONED_COMMIT, GROUP_PAUSED, HANDLED, REPLAYING, Handled, Replay
+from tests.simulation.checks.pauses import ABANDONED_COMMIT, GROUP_PAUSED, HANDLED, HANDLING, REPLAYING, Handled, Replay
 from tests.simulation.cluster import BOOTSTRAP
-from tests.simulation.faults.scope import registered
+from tests.simulation.faults.scope import overridden, registered
 from tests.simulation.history import record_id
-from tests.simulation.process import Process
+from tests.simulation.process import Process, supervise
 from tests.simulation.workloads import grouped_members, groups
 from tests.simulation.workloads.groups import GROUP, INPUT
 from tests.simulation.zookeeper_client import simulated_kazoo
 from tests.simulation.zookeeper_server import ZooKeeperServer
+from tests.support.own_group import OwnGroupConsumer
 
 TOPICS = (INPUT,)
 # Under other faults, a commit that its sender has given up on can arrive after the reset.
@@ -23,7 +27,19 @@ ROUNDS = 2
 RECORDS_PER_ROUND = 5
 # Shorter than any request_timeout_ms
 SLOW_FETCH_SECONDS = 0.3
+# Longer than an ordinary batch takes
+DRAIN_SECONDS = 6
+# The range of the time for which a slow call outlasts the drain
+OVERRUN_SECONDS = (1, 10)
 
+# The kinds of group
+GROUPED = "GroupedConsumer"
+SUBCLASS = "BaseConsumer subclass"
+
+OUTLASTED = {
+    kind: situations.declare(f"a {kind}'s handler outlasted the drain before a pause") for kind in (GROUPED, SUBCLASS)
+}
+REBALANCED = situations.declare("a slow handler's group rebalanced before a pause")
 RESTARTED = situations.declare("a member restarted during a pause")
 EXPIRED = situations.declare("a member's ZooKeeper session expired during a pause")
 RECOMMITTED = situations.declare("a paused member recommitted the group's offsets")
@@ -32,36 +48,100 @@ RECOMMITTED = situations.declare("a paused member recommitted the group's offset
 async def run(world):
     server = ZooKeeperServer(world.network)
     faults = grouped_members.ZooKeeperFaults(world, server)
-    style = world.random("style").choice([_poll, _loop, _process])
-    allocator = world.random("allocator").choice([None, kiel.steady_allocator])
+    kind = _choose_kind(world)
+    handlers = Handlers(world, kind)
+    styles = [_poll, _loop] if kind == SUBCLASS else [_poll, _loop, _process, _process_uncancellably]
+    style = world.random("style").choice(styles)
 
     async def member(name, finished, process):
-        async def handle(number):
-            await asyncio.sleep(process.random.expovariate(20))
-            if not process.has_crashed:
-                world.history.mark(HANDLED, Handled(process.name, number))
-
-        settings = dict(deserializer=record_id, allocator_fn=allocator, rebalance_drain_ms=30000)
-        consumer = await grouped_members.connect(process, TOPICS, offset_refresh_ms=1000, **settings)
-        running = asyncio.ensure_future(style(consumer, handle))
+        consumer = await _connect(kind, process)
+        running = asyncio.ensure_future(style(consumer, functools.partial(handlers.handle, process)))
         waiting = asyncio.ensure_future(finished.wait())
         await asyncio.wait([waiting, process.stopping, running], return_when=asyncio.FIRST_COMPLETED)
         waiting.cancel()
         await consumer.close()
         await running
 
+    added = []
+    operated = asyncio.Event()
+
+    def add_member():
+        name = f"added{len(added)}"
+        added.append(asyncio.ensure_future(supervise(world, name, functools.partial(member, name, operated))))
+
     async def operate():
         # It is not among the processes that faults hit, because the checks need to know what it has done.
         process = Process(world, "operator")
-        await process.run(asyncio.ensure_future, Operator(process, server).run())
+        await process.run(asyncio.ensure_future, Operator(process, server, handlers, add_member).run())
+        operated.set()
+        await asyncio.gather(*added)
 
     with contextlib.ExitStack() as stack:
         stack.enter_context(simulated_kazoo(server, world.network, faults.add_client))
         stack.enter_context(grouped_members.simulated_member_names(world))
+        stack.enter_context(overridden(allocator_handover, "DRAIN_SECONDS", DRAIN_SECONDS))
         stack.enter_context(registered(world.cluster.on_request, functools.partial(_note_abandoned_commit, world)))
         stack.callback(server.stop)
         await groups.run_members(world, operate(), member, lambda: True)
+        await handlers.until_idle()
         await grouped_members.wait_for_kazoo(world, faults.clients)
+
+
+def _choose_kind(world):
+    """Before Kafka 4, the subclass commits to the brokers' ZooKeeper, which is not simulated."""
+    kinds = [GROUPED, SUBCLASS, SUBCLASS] if world.settings.kafka == "4" else [GROUPED]
+    return world.random("kind").choice(kinds)
+
+
+async def _connect(kind, process):
+    world = process.world
+    if kind == SUBCLASS:
+        session_ms = world.settings.consumer["session_timeout_ms"]
+        arguments = GROUP, grouped_members.ZK_HOSTS, session_ms
+        return await process.connect(OwnGroupConsumer, *arguments, deserializer=record_id)
+    settings = dict(deserializer=record_id, rebalance_drain_ms=1000 * DRAIN_SECONDS, offset_refresh_ms=1000)
+    allocator = world.random("allocator").choice([None, kiel.steady_allocator])
+    return await grouped_members.connect(process, TOPICS, allocator_fn=allocator, **settings)
+
+
+class Handlers:
+    """The application's handler in every member. A call is short, unless the operator has asked for a slow one."""
+
+    def __init__(self, world, kind):
+        self._history = world.history
+        self._kind = kind
+        self._running = 0
+        self._slow_call_began = None
+
+    async def handle(self, process, number):
+        call = Handled(process.name, number)
+        seconds = process.random.expovariate(20)
+        if self._slow_call_began is not None and not self._slow_call_began.done():
+            self._slow_call_began.set_result(None)
+            seconds = DRAIN_SECONDS + process.random.uniform(*OVERRUN_SECONDS)
+            process.log(f"the handler takes {seconds:.1f} s for r{number}")
+        self._running += 1
+        try:
+            with self._history.during(HANDLING, call):
+                await asyncio.sleep(seconds)
+        finally:
+            self._running -= 1
+        if not process.has_crashed:
+            self._history.mark(HANDLED, call)
+
+    async def begin_slow_call(self):
+        """Make the next call outlast the drain, and return whether one has begun."""
+        began = asyncio.get_running_loop().create_future()
+        self._slow_call_began = began
+        await asyncio.wait([began], timeout=DRAIN_SECONDS)
+        self._slow_call_began = None
+        if began.done():
+            self._history.reach(OUTLASTED[self._kind])
+        return began.done()
+
+    async def until_idle(self):
+        while self._running:
+            await asyncio.sleep(0.2)
 
 
 def _note_abandoned_commit(world, channel, call):
@@ -70,8 +150,9 @@ def _note_abandoned_commit(world, channel, call):
 
 
 async def _poll(consumer, handle):
-    with contextlib.suppress(kiel.ClosedError):
-        while True:
+    while not consumer.closing:
+        # Like kiel 0.9's GroupedConsumer, the subclass raises NoOffsetsError while it has no partitions.
+        with contextlib.suppress(kiel.ClosedError, kiel.NoOffsetsError):
             for number in await consumer.consume(INPUT):
                 await handle(number)
 
@@ -87,8 +168,18 @@ async def _process(consumer, handle):
     await consumer.process(handle_record, on_failure="raise")
 
 
+async def _process_uncancellably(consumer, handle):
+    @gen.coroutine
+    def handle_record(record):
+        yield handle(record.value)
+
+    await consumer.process(handle_record, on_failure="raise")
+
+
 class Operator:
-    def __init__(self, process, server):
+    def __init__(self, process, server, handlers, add_member):
+        self._handlers = handlers
+        self._add_member = add_member
         self._process = process
         self._world = process.world
         self._history = process.world.history
@@ -103,6 +194,8 @@ class Operator:
         await self._retry(admin.connect)
         for _ in range(ROUNDS):
             self._feed()
+            if self._random.random() < 0.7 and await self._handlers.begin_slow_call():
+                await self._maybe_rebalance()
             await asyncio.sleep(self._random.choice([0.1, 0.3, 2]) * self._random.random())
             await self._retry(admin.pause_group, GROUP)
             with self._history.during(GROUP_PAUSED, GROUP), registered(self._world.cluster.on_request, self._observe):
@@ -129,6 +222,13 @@ class Operator:
     def _feed(self):
         for partition in self._partitions:
             self._records += self._world.cluster.feed(INPUT, partition, RECORDS_PER_ROUND)
+
+    async def _maybe_rebalance(self):
+        """A new member takes partitions from the slow handler, which then runs without them."""
+        if self._random.random() < 0.5:
+            self._history.reach(REBALANCED)
+            self._add_member()
+            await asyncio.sleep(DRAIN_SECONDS + self._random.random())
 
     def _end(self, partition):
         return self._world.cluster.state.log(INPUT, partition).end
