@@ -40,12 +40,14 @@ class GroupState(NamedTuple):
     """``members`` is {name: {topic: [owned partitions]}}. ``confirmed`` are those that have confirmed the pause.
 
     ``pausing`` is {name: what it is waiting for} for the members that have seen the pause, but not confirmed it yet.
+    ``is_locked`` is whether a client holds or wants the PauseLock.
     """
 
     members: dict[str, dict[str, list[int]]]
     is_paused: bool
     confirmed: frozenset[str]
     pausing: Mapping[str, str] = frozendict()
+    is_locked: bool = False
 
     @property
     def active(self) -> list[str]:
@@ -129,7 +131,8 @@ class GroupInspector:
                 elif PAUSING in fields:
                     pausing[name] = str(fields[PAUSING])
         members = yield self._owned_by(group, names)
-        return GroupState(members, pause is not None, frozenset(confirmed), pausing)
+        is_locked = pause is not None and pause.numChildren > 0
+        return GroupState(members, pause is not None, frozenset(confirmed), pausing, is_locked)
 
     @futures.public_coroutine
     def members(self, group: str) -> Any:
