@@ -7,12 +7,17 @@ from typing import Any, NamedTuple
 
 from kazoo.client import KazooState
 from kazoo.exceptions import (
+    AuthFailedError,
+    ConnectionClosedError,
+    ConnectionLoss,
     KazooException,
     NoAuthError,
     NodeExistsError,
     NoNodeError,
     NotEmptyError,
+    OperationTimeoutError,
     SessionClosedRequireSaslError,
+    SessionExpiredError,
 )
 from tornado import gen
 lazy from tornado.concurrent import Future
@@ -30,6 +35,14 @@ SESSION_SECONDS = 10.0
 
 # How often to check for a refused connection while connecting.
 POLL_SECONDS = 0.1
+
+_RETRIABLE = ConnectionClosedError, ConnectionLoss, OperationTimeoutError, SessionExpiredError, gen.TimeoutError
+
+_AUTH_FAILED = "ZooKeeper at %s: authentication failed; check auth_data in zk_options"
+
+
+class Unavailable(ZooKeeperError):
+    """ZooKeeper has not responded, for example because it is restarting. A write may have been applied."""
 
 
 class AccessDenied(ZooKeeperError):
@@ -212,8 +225,11 @@ class GroupInspector:
             if isinstance(error, (NoAuthError, SessionClosedRequireSaslError)):
                 text = "ZooKeeper at %s: access to %s is denied; check auth_data in zk_options"
                 raise AccessDenied(text % (self._hosts, path))
+            if isinstance(error, AuthFailedError):
+                raise ZooKeeperError(_AUTH_FAILED % self._hosts)
+            kind = Unavailable if isinstance(error, _RETRIABLE) else ZooKeeperError
             verb = method if method in ("create", "delete", "set") else "read"
-            raise ZooKeeperError("ZooKeeper at %s: could not %s %s: %r" % (self._hosts, verb, path, error))
+            raise kind("ZooKeeper at %s: could not %s %s: %r" % (self._hosts, verb, path, error))
         return result
 
     @gen.coroutine
@@ -228,11 +244,11 @@ class GroupInspector:
             if self._bridge.is_nobody_there:
                 reason = "connection refused; check zk_hosts and that ZooKeeper is running"
             elif self._bridge.was_refused:
-                reason = "authentication failed; check auth_data in zk_options"
+                raise ZooKeeperError(_AUTH_FAILED % self._hosts)
             elif clock.now() >= deadline:
                 reason = "no response within %d ms%s" % (1000 * self._seconds, self._bridge.connection_error_suffix)
             if reason is not None:
-                raise ZooKeeperError("ZooKeeper at %s: %s" % (self._hosts, reason))
+                raise Unavailable("ZooKeeper at %s: %s" % (self._hosts, reason))
             yield self._state_change.wait(POLL_SECONDS)
             self._check_running()
 
