@@ -14,6 +14,7 @@ from tornado import gen
 
 from kiel.coordination.offsets.coordinator_channel import CoordinatorChannel
 from kiel.coordination.offsets.offset_recommit import STEPS
+from kiel.coordination.offsets.retention_restart import restart_retention
 from kiel.coordination.partition_lists import chunks
 from kiel.exc import KielError
 from kiel.protocol.offset_fetch import LISTS_ALL, OffsetFetchRequest
@@ -123,6 +124,8 @@ class PausedOffsets:
                     return False
                 codes += (yield channel.commit({tp: commits[tp] for tp in some})).values()
             channel.raise_first(codes)
+            if commits and not owned:
+                yield restart_retention(connection, self._group)
             return True
         except NoNodeError:
             # The group was resumed.
