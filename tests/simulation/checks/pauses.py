@@ -42,9 +42,7 @@ def paused_group_handles_nothing(history):
             process, record_id = call.subject
             if call.start < pause.end and pause.start < call.end and process not in stragglers:
                 text = f"{process} handled r{record_id} from {call.start:.3f} to {call.end:.3f}"
-                yield Violation(
-                    "handler running during a pause", f"{text}; paused at {pause.start:.3f}"
-                )
+                yield Violation("handler running during a pause", f"{text}; paused at {pause.start:.3f}")
 
 
 def reset_replays_exactly_its_range(history):

@@ -8,6 +8,7 @@ from tornado import gen
 
 import kiel
 from kiel.coordination.standalone import allocator_handover
+from kiel.testing.framing import pause_markers
 from tests.simulation import situations
 from tests.simulation.checks.pauses import ABANDONED_COMMIT, GROUP_PAUSED, HANDLED, HANDLING, REPLAYING, Handled, Replay
 from tests.simulation.cluster import BOOTSTRAP
@@ -35,10 +36,10 @@ OVERRUN_SECONDS = (1, 10)
 # The kinds of group
 GROUPED = "GroupedConsumer"
 SUBCLASS = "BaseConsumer subclass"
+MANAGED = "ManagedConsumer"
+KINDS = GROUPED, SUBCLASS, MANAGED
 
-OUTLASTED = {
-    kind: situations.declare(f"a {kind}'s handler outlasted the drain before a pause") for kind in (GROUPED, SUBCLASS)
-}
+OUTLASTED = {kind: situations.declare(f"a {kind}'s handler outlasted the drain before a pause") for kind in KINDS}
 REBALANCED = situations.declare("a slow handler's group rebalanced before a pause")
 RESTARTED = situations.declare("a member restarted during a pause")
 EXPIRED = situations.declare("a member's ZooKeeper session expired during a pause")
@@ -89,8 +90,8 @@ async def run(world):
 
 def _choose_kind(world):
     """Before Kafka 4, the subclass commits to the brokers' ZooKeeper, which is not simulated."""
-    kinds = [GROUPED, SUBCLASS, SUBCLASS] if world.settings.kafka == "4" else [GROUPED]
-    return world.random("kind").choice(kinds)
+    by_release = {"4": [GROUPED, SUBCLASS, SUBCLASS, MANAGED], "3.9": [GROUPED, MANAGED, MANAGED]}
+    return world.random("kind").choice(by_release.get(world.settings.kafka, [GROUPED]))
 
 
 async def _connect(kind, process):
@@ -99,9 +100,14 @@ async def _connect(kind, process):
         session_ms = world.settings.consumer["session_timeout_ms"]
         arguments = GROUP, grouped_members.ZK_HOSTS, session_ms
         return await process.connect(OwnGroupConsumer, *arguments, deserializer=record_id)
-    settings = dict(deserializer=record_id, rebalance_drain_ms=1000 * DRAIN_SECONDS, offset_refresh_ms=1000)
+    settings = dict(deserializer=record_id, rebalance_drain_ms=1000 * DRAIN_SECONDS)
+    if kind == MANAGED:
+        # Manual: "``pause`` cannot wait for the handler of a member that has already closed, lost its session or
+        # exceeded ``max_poll_interval_ms``".
+        settings.update(max_poll_interval_ms=60000, offset_refresh_ms=5000)
+        return await groups.connect_consumer(process, TOPICS, **settings)
     allocator = world.random("allocator").choice([None, kiel.steady_allocator])
-    return await grouped_members.connect(process, TOPICS, allocator_fn=allocator, **settings)
+    return await grouped_members.connect(process, TOPICS, allocator_fn=allocator, offset_refresh_ms=1000, **settings)
 
 
 class Handlers:
@@ -246,23 +252,23 @@ class Operator:
     async def _disturb(self):
         for _ in range(self._random.randrange(3)):
             await asyncio.sleep(self._random.expovariate(2))
-            sessions = [each for each in self._server.sessions.values() if each.process is not self._process]
-            running = [each for each in sessions if not (each.process.stopping.done() or each.process.is_frozen)]
+            running = [each for each in self._world.processes if not (each.stopping.done() or each.is_frozen)]
             if not running:
                 continue
-            session = self._random.choice(running)
-            if self._random.random() < 0.5:
+            process = self._random.choice(running)
+            session = next((each for each in self._server.sessions.values() if each.process is process), None)
+            if session is None or self._random.random() < 0.5:
                 self._history.reach(RESTARTED)
-                session.process.run(session.process.close, 10000)
-            elif not self._server.owns_below(session.process, f"/kiel/groups/{GROUP}/paused/"):
+                process.run(process.close, 10000)
+            elif not self._server.owns_below(process, f"/kiel/groups/{GROUP}/paused/"):
                 # A real expiry takes longer than the commit that this lock protects.
                 self._history.reach(EXPIRED)
-                self._process.log(f"the session of {session.process.name} expires")
+                self._process.log(f"the session of {process.name} expires")
                 self._server.expire(session)
 
     def _observe(self, channel, call):
         """Delay the offset fetch of a member's recommit, so that a reset could fit between its fetch and its commit."""
-        if channel.connection.socket.process is self._process:
+        if channel.connection.socket.process is self._process or pause_markers(call):
             return
         if call.api == "offset_fetch":
             channel.connection.responses.hold(self._world.now() + SLOW_FETCH_SECONDS)
