@@ -47,14 +47,15 @@ async def test_paused_member_joins_and_leaves_only_if_commits_do_not_restart_the
 
 @async_test
 async def test_reset_waits_for_a_member_in_kafka_while_the_lock_is_held(group, monkeypatch):
-    monkeypatch.setattr(groups, "CONFIRM_SECONDS", 0.5)
+    monkeypatch.setattr(groups, "CONFIRM_SECONDS", 0)
     async with group.admin() as admin, group.caught_up_app():
         await admin.pause_group("g")
         lock = group.znodes.create(ROOT + "/paused/m-1")
         async with visitor(group) as member:
             await member.wait_until_ready()
+            group.cluster.clear_requests()
             resetting = asyncio.ensure_future(admin.reset_offsets("g", "t", 1))
-            await asyncio.wait([resetting], timeout=2 * groups.CONFIRM_SECONDS)
+            await until(lambda: len(group.cluster.requests("describe_groups")) >= 4 or resetting.done())
             assert not resetting.done()
         group.znodes.delete(lock)
         assert await resetting == {"t": {0: 1}}
