@@ -79,7 +79,7 @@ class Group:
         async def total():
             return sum((await self.admin.committed(self.name)).get(self.name, {}).values())
 
-        await until(total, 180, lambda committed: committed == self.end, interval=0.2)
+        await until(total, 90, lambda committed: committed == self.end, interval=0.2)
 
     async def stable(self, count):
         async def owners():
@@ -99,16 +99,14 @@ class Group:
         member = await self.start()
         await self.stable(2)
         await self.produce(4)
-        await self.caught_up()
+        await until(lambda: self.apps[0].values)
         async with kiel.Admin(self.brokers, api_timeout_ms=15000) as admin:
             with pytest.raises(DeadlineError, match="1 member.s. may still be consuming: " + client_id):
                 await admin.pause_group(self.name)
             with pytest.raises(UsageError, match="not completely paused"):
                 await admin.reset_offsets(self.name, self.name, 0)
         assert member.health()["state"] == "paused"
-        self.take_values()
         await self.produce(4)
-        await self.caught_up()
 
     async def assert_rewinds(self):
         await self.admin.pause_group(self.name)
@@ -175,6 +173,8 @@ def test_pause_survives_the_loss_of_the_markers_coordinator(kafka_cluster, proto
             await group.produce(2)
             coordinator = (await group.admin.describe_groups(group.marker))[group.marker].coordinator
             await asyncio.to_thread(kafka_cluster.kill, coordinator)
+            # A first join needs the group's own coordinator, which may have been the same broker.
+            await group.admin.committed(group.name)
             late = await group.start()
             await until(lambda: late.health()["state"] == "paused", 180)
             assert group.take_values() == [0, 1, 2, 3]
@@ -196,6 +196,7 @@ def test_java_member_keeps_consuming_and_is_named(kafka, assignor, options):
         async with Group(kafka.bootstrap, **options) as group:
             java.join(kafka.bootstrap, group.name, assignor, [group.name])
             await group.assert_is_named("consumer-")
+            await until(lambda: {(group.name, 0, 3), (group.name, 1, 3)} <= set(java.handled))
             await asyncio.to_thread(java.stop)
             await group.assert_rewinds()
 
@@ -212,6 +213,7 @@ def test_member_of_0_21_keeps_consuming_and_is_named(kafka, protocol, tmp_path):
             line = [*earlier_version.on_python_3(root), "-c", OLD_MEMBER, kafka.bootstrap[0], group.name, protocol]
             with subprocess.Popen(line, stdin=subprocess.PIPE, cwd=root) as old:
                 await group.assert_is_named("old on")
+                await group.caught_up()
             assert old.returncode == 0
             await group.assert_rewinds()
 
