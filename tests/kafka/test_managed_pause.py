@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import subprocess
 import uuid
+from types import SimpleNamespace
 
 import pytest
 
@@ -222,7 +223,7 @@ def test_member_of_0_21_keeps_consuming_and_is_named(kafka, protocol, tmp_path):
 
 @BOTH_PROTOCOLS
 @secured.ONLY_LATEST
-def test_documented_acls_are_necessary_and_sufficient(secured_kafka, protocol, tmp_path):
+def test_documented_acls_suffice_and_a_missing_one_is_named(secured_kafka, protocol, tmp_path):
     def login(user):
         return secured_kafka.security.options("SASL_PLAINTEXT", secured.mechanism_of("PLAIN", user))
 
@@ -236,8 +237,8 @@ def test_documented_acls_are_necessary_and_sufficient(secured_kafka, protocol, t
 
             def lag_warnings():
                 credentials = "--sasl-mechanism", "plain", "--username", secured.OPERATOR
-                line = commands.command_line(login(secured.OPERATOR)["brokers"], "groups", *credentials)
-                line[4:4] = ["lag", group.name]
+                line = commands.command_line(SimpleNamespace(bootstrap=login(secured.OPERATOR)["brokers"]), "groups")
+                line[4:4] = ["lag", group.name, *credentials]
                 return commands.run(tmp_path, line, KIEL_PASSWORD=secured.PASSWORD)[2]
 
             for kind in "topic", "group":
@@ -247,7 +248,9 @@ def test_documented_acls_are_necessary_and_sufficient(secured_kafka, protocol, t
             await group.caught_up()
             async with kiel.Admin(api_timeout_ms=15000, **login(secured.OPERATOR)) as operator:
                 await grant(secured.OPERATOR, "group", group.name)
-                assert "Describe permission" in await asyncio.to_thread(lag_warnings)
+                # Kafka refuses to describe a KIP-848 group to a principal that may not describe its topics.
+                expected = "the lag of %s is missing" % group.name if protocol == "classic" else "TOPIC_AUTHORIZATION"
+                assert expected in await asyncio.to_thread(lag_warnings)
                 await grant(secured.OPERATOR, "topic", group.name)
                 with pytest.raises(AuthorizationError, match="kiel-pause"):
                     await operator.pause_group(group.name)
