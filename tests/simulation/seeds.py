@@ -25,6 +25,8 @@ ONCE_FAILED = """
     388 801 988 1067 1207 2013 2131 2157 4275 5879 8325 9499 700733 9990000688 9991000358
     71724 97678 20177 400 2100533 2100648
 """
+# The range of seeds alone has too few of group-pause for each kind of group and way to consume.
+_PAUSES = [457, 520, 529, 1711, 1937, 2352]
 # Cheap workloads get more seeds, and expensive ones fewer: {workload: the end of its range of seeds}.
 _ENDS = {"table": 850, "transactions": 500, "share": 380, "process": 400, "manual": 850, "manual-transform": 850}
 _DEFAULT_END = 421
@@ -33,7 +35,7 @@ SOAK_SEED_COUNT = 10000
 
 def quick_seeds():
     first = [seed for seed in range(1, max(_ENDS.values())) if seed < _ENDS.get(choose(seed).workload, _DEFAULT_END)]
-    return first + [int(each) for each in ONCE_FAILED.split()]
+    return first + _PAUSES + [int(each) for each in ONCE_FAILED.split()]
 
 
 def sample_seeds(count):

@@ -31,7 +31,7 @@ SLOW_FETCH_SECONDS = 0.3
 # Longer than an ordinary batch takes
 DRAIN_SECONDS = 6
 # The range of the time for which a slow call outlasts the drain
-OVERRUN_SECONDS = (1, 10)
+OVERRUN_SECONDS = (5, 9)
 
 # The kinds of group
 GROUPED = "GroupedConsumer"
@@ -198,9 +198,13 @@ class Operator:
     async def run(self):
         admin = kiel.Admin(BOOTSTRAP, grouped_members.ZK_HOSTS, **self._world.settings.client)
         await self._retry(admin.connect)
-        for _ in range(ROUNDS):
+        for number in range(ROUNDS):
+            is_last = number == ROUNDS - 1
+            if is_last:
+                # A fault would usually stop the slow handler's process, which the checks then exempt.
+                await asyncio.sleep(max(0, self._world.faults_end_at - self._world.now()))
             self._feed()
-            if self._random.random() < 0.7 and await self._handlers.begin_slow_call():
+            if (is_last or self._random.random() < 0.3) and await self._handlers.begin_slow_call():
                 await self._maybe_rebalance()
             await asyncio.sleep(self._random.choice([0.1, 0.3, 2]) * self._random.random())
             await self._retry(admin.pause_group, GROUP)
