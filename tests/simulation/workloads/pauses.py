@@ -30,8 +30,8 @@ RECORDS_PER_ROUND = 5
 SLOW_FETCH_SECONDS = 0.3
 # Longer than an ordinary batch takes
 DRAIN_SECONDS = 6
-# The range of the time for which a slow call outlasts the drain
-OVERRUN_SECONDS = (5, 9)
+# How long a slow call outlasts the drain. That is enough to outlast a rebalance, and a second drain after it.
+OVERRUN_SECONDS = (10, 13)
 
 # The kinds of group
 GROUPED = "GroupedConsumer"
