@@ -96,18 +96,27 @@ def _choose_kind(world):
 
 async def _connect(kind, process):
     world = process.world
+    allocator = world.random("allocator").choice([kiel.naive_allocator, kiel.steady_allocator, *[_newest_gets_all] * 2])
     if kind == SUBCLASS:
         session_ms = world.settings.consumer["session_timeout_ms"]
         arguments = GROUP, grouped_members.ZK_HOSTS, session_ms
-        return await process.connect(OwnGroupConsumer, *arguments, deserializer=record_id)
+        consumer = process.create(OwnGroupConsumer, *arguments, deserializer=record_id)
+        consumer.allocator.allocator_fn = allocator
+        await process.call(consumer.connect())
+        return consumer
     settings = dict(deserializer=record_id, rebalance_drain_ms=1000 * DRAIN_SECONDS)
     if kind == MANAGED:
         # Manual: "``pause`` cannot wait for the handler of a member that has already closed, lost its session or
         # exceeded ``max_poll_interval_ms``".
         settings.update(max_poll_interval_ms=60000, offset_refresh_ms=5000)
         return await groups.connect_consumer(process, TOPICS, **settings)
-    allocator = world.random("allocator").choice([None, kiel.steady_allocator])
     return await grouped_members.connect(process, TOPICS, allocator_fn=allocator, offset_refresh_ms=1000, **settings)
+
+
+def _newest_gets_all(members, partitions):
+    """After a rebalance, no owner znode shows that the slow handler's member is still working."""
+    newest = max(members, key=lambda name: int(name.rpartition(":")[2].partition("-")[0]))
+    return {member: {} for member in members} | kiel.naive_allocator([newest], partitions)
 
 
 class Handlers:
