@@ -92,7 +92,7 @@ def test_pause_needs_credentials_and_gets_the_acl_of_the_group(kiel_cluster, kie
             return kiel_cli(kiel_cluster, "groups", action, "billing", "--zookeeper", zookeeper.address + chroot)
 
         status, _, err = run("pause")
-        assert status == 1 and "is denied; check KIEL_ZOOKEEPER_AUTH" in err
+        assert status == 1 and "has not paused" in err and "check KIEL_ZOOKEEPER_AUTH" in err
         monkeypatch.setenv("KIEL_ZOOKEEPER_AUTH", "operator:" + PASSWORD)
         assert run("pause")[0] == 0
         assert client.get_acls(chroot + ROOT + "/paused")[0] == acl
