@@ -30,8 +30,8 @@ RECORDS_PER_ROUND = 5
 SLOW_FETCH_SECONDS = 0.3
 # Longer than an ordinary batch takes
 DRAIN_SECONDS = 6
-# The range of the time for which a slow call outlasts the drain
-OVERRUN_SECONDS = (1, 10)
+# How long a slow call outlasts the drain. That is enough to outlast a rebalance, and a second drain after it.
+OVERRUN_SECONDS = (10, 13)
 
 # The kinds of group
 GROUPED = "GroupedConsumer"
@@ -96,18 +96,27 @@ def _choose_kind(world):
 
 async def _connect(kind, process):
     world = process.world
+    allocator = world.random("allocator").choice([kiel.naive_allocator, kiel.steady_allocator, *[_newest_gets_all] * 2])
     if kind == SUBCLASS:
         session_ms = world.settings.consumer["session_timeout_ms"]
         arguments = GROUP, grouped_members.ZK_HOSTS, session_ms
-        return await process.connect(OwnGroupConsumer, *arguments, deserializer=record_id)
+        consumer = process.create(OwnGroupConsumer, *arguments, deserializer=record_id)
+        consumer.allocator.allocator_fn = allocator
+        await process.call(consumer.connect())
+        return consumer
     settings = dict(deserializer=record_id, rebalance_drain_ms=1000 * DRAIN_SECONDS)
     if kind == MANAGED:
         # Manual: "``pause`` cannot wait for the handler of a member that has already closed, lost its session or
         # exceeded ``max_poll_interval_ms``".
         settings.update(max_poll_interval_ms=60000, offset_refresh_ms=5000)
         return await groups.connect_consumer(process, TOPICS, **settings)
-    allocator = world.random("allocator").choice([None, kiel.steady_allocator])
     return await grouped_members.connect(process, TOPICS, allocator_fn=allocator, offset_refresh_ms=1000, **settings)
+
+
+def _newest_gets_all(members, partitions):
+    """After a rebalance, no owner znode shows that the slow handler's member is still working."""
+    newest = max(members, key=lambda name: int(name.rpartition(":")[2].partition("-")[0]))
+    return {member: {} for member in members} | kiel.naive_allocator([newest], partitions)
 
 
 class Handlers:
@@ -198,9 +207,13 @@ class Operator:
     async def run(self):
         admin = kiel.Admin(BOOTSTRAP, grouped_members.ZK_HOSTS, **self._world.settings.client)
         await self._retry(admin.connect)
-        for _ in range(ROUNDS):
+        for number in range(ROUNDS):
+            is_last = number == ROUNDS - 1
+            if is_last:
+                # A fault would usually stop the slow handler's process, which the checks then exempt.
+                await asyncio.sleep(max(0, self._world.faults_end_at - self._world.now()))
             self._feed()
-            if self._random.random() < 0.7 and await self._handlers.begin_slow_call():
+            if (is_last or self._random.random() < 0.3) and await self._handlers.begin_slow_call():
                 await self._maybe_rebalance()
             await asyncio.sleep(self._random.choice([0.1, 0.3, 2]) * self._random.random())
             await self._retry(admin.pause_group, GROUP)
