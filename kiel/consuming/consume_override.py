@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from tornado import gen
 from tornado.concurrent import Future, future_add_done_callback
 
-from kiel.consuming.batch_list import Batch
+from kiel.consuming.batch_list import BatchList
 from kiel.exc import UsageError
 from kiel.runtime import callback_errors, escaping, futures
 from kiel.runtime.handover import Handover
@@ -206,7 +206,7 @@ def _as_handover(running: Future[Any]) -> Handover:
     handover.on_cancel = running.cancel
 
     def with_offer(result: Any) -> Any:
-        handover.offer = result.offer if isinstance(result, Batch) else None
+        handover.offer = result.offer if isinstance(result, BatchList) else None
         return result
 
     future_add_done_callback(running, lambda ended: futures.pass_on(ended, handover, with_offer))

@@ -17,7 +17,7 @@ A batch that has headers does not merge with one that has none, until the partit
 import itertools
 
 from kiel.producing import invalid_records
-lazy from kiel.producing.batch import Batch, Queue
+lazy from kiel.producing.batch import ProducerBatch, Queue
 
 # A batch accepts records for this part of the delivery timeout, which limits how late its first one fails.
 MAX_OPEN_FRACTION = 0.1
@@ -29,7 +29,7 @@ _DELTA_BYTES = 14
 _SAFE_BYTES = 16384
 
 
-def limit_growth(batches: list[Batch], accepted_bytes: int, response_at: float) -> list[Batch]:
+def limit_growth(batches: list[ProducerBatch], accepted_bytes: int, response_at: float) -> list[ProducerBatch]:
     """Return the first of the `mergeable` batches, as many as should be sent together.
 
     A batch above the topic's unknown max.message.bytes stops a partition for several round trips. It therefore exceeds
@@ -50,7 +50,7 @@ def mergeable(
     acknowledged_at: float,
     separates_headers: bool,
     separates_timestamps: bool,
-) -> list[Batch]:
+) -> list[ProducerBatch]:
     """Return the queue's first waiting batch, and those that it can absorb.
 
     `acknowledged_at` is when the partition's leader last acknowledged a batch of any partition.
@@ -81,11 +81,11 @@ def mergeable(
     return found
 
 
-def merged_bytes(batch: Batch) -> int:
+def merged_bytes(batch: ProducerBatch) -> int:
     """Return an upper bound of the batch's uncompressed size, once it has encoded the batches that it absorbed."""
     return batch.builder.size + sum(_absorbed_bytes(later) for _, later in batch.absorbed)
 
 
-def _absorbed_bytes(batch: Batch) -> int:
+def _absorbed_bytes(batch: ProducerBatch) -> int:
     builder = batch.builder
     return builder.size + (builder.count * _DELTA_BYTES if builder.magic == 2 else 0)

@@ -110,7 +110,7 @@ class ExitFlush:
         producer._abandon()
 
     def _move_records(self, successor: Any, responses: dict[Any, Any], deadline: float) -> None:
-        """`responses` is {Batch: (its PartitionProduceResponse, the version of Produce)}."""
+        """`responses` is {ProducerBatch: (its PartitionProduceResponse, the version of Produce)}."""
         accumulator = successor._accumulator
         batches = accumulator.take_over(self._producer._accumulator, deadline)
         for batch in batches:

@@ -6,7 +6,7 @@ continues under a higher epoch (KIP-360), and the broker then rejects delayed re
 """
 
 from kiel.producing.batch import NO_SEQUENCE
-lazy from kiel.producing.batch import Batch, Identity, Queue
+lazy from kiel.producing.batch import Identity, ProducerBatch, Queue
 lazy from kiel.type_aliases import TP
 
 _MASK = 0x7FFFFFFF
@@ -42,7 +42,7 @@ class SequenceNumbers:
         """Reset ``lacks_identity`` before the accumulator scans for ready batches."""
         self.lacks_identity = False
 
-    def number(self, queue: Queue, batch: Batch) -> bool:
+    def number(self, queue: Queue, batch: ProducerBatch) -> bool:
         """Assign a sequence number unless the batch has one. Return False if it must wait."""
         if not self.is_on or batch.sequence != NO_SEQUENCE or not queue.supports_sequences:
             return True
@@ -68,12 +68,12 @@ class SequenceNumbers:
         """Whether the queue's next batch will continue its current sequence."""
         return self.is_on and queue.supports_sequences and self._is_current(queue)
 
-    def release(self, queue: Queue, batch: Batch) -> None:
+    def release(self, queue: Queue, batch: ProducerBatch) -> None:
         """Reuse a rejected batch's sequence numbers, or else end the sequence."""
         if not self._rewind(queue, batch, batch.sequence):
             self.renew(queue, batch)
 
-    def _rewind(self, queue: Queue, batch: Batch, sequence: int) -> bool:
+    def _rewind(self, queue: Queue, batch: ProducerBatch, sequence: int) -> bool:
         """Renumber a batch and its successors from `sequence`. Return False if any may have been appended."""
         batches = [batch] + queue.successors(batch)
         if batch.identity != queue.identity or any(each.in_doubt for each in batches):
@@ -83,7 +83,7 @@ class SequenceNumbers:
             each.clear_sequence()
         return True
 
-    def abandon(self, queue: Queue, batch: Batch, is_rejected: bool) -> None:
+    def abandon(self, queue: Queue, batch: ProducerBatch, is_rejected: bool) -> None:
         """Handle a permanent failure. `is_rejected` means that it was a result other than a sequence error."""
         if batch.sequence == NO_SEQUENCE:
             return
@@ -91,12 +91,12 @@ class SequenceNumbers:
         if not is_rejected or queue.unresolved or not self._rewind(queue, batch, batch.sequence):
             self.renew(queue, batch)
 
-    def may_be_duplicate(self, queue: Queue, batch: Batch, name: str) -> bool:
+    def may_be_duplicate(self, queue: Queue, batch: ProducerBatch, name: str) -> bool:
         """Whether the sequence error `name` can mean that the broker has this batch and a later one."""
         is_in_sequence = name == _OUT_OF_ORDER and batch.identity == queue.identity
         return is_in_sequence and any(each.in_doubt for each in queue.successors(batch))
 
-    def restart(self, queue: Queue, batch: Batch, name: str, now: float) -> bool:
+    def restart(self, queue: Queue, batch: ProducerBatch, name: str, now: float) -> bool:
         """Handle the sequence error `name`. Return whether the batch can be retried with a new sequence number."""
         # A new epoch fixes only a gap in the sequence. Any other error means that the broker refuses the producer id.
         is_gap = name in (_UNKNOWN_PRODUCER, _OUT_OF_ORDER) and batch.sequence > 0
@@ -106,7 +106,7 @@ class SequenceNumbers:
         batch.clear_sequence()
         return True
 
-    def renew(self, queue: Queue, batch: Batch) -> None:
+    def renew(self, queue: Queue, batch: ProducerBatch) -> None:
         """End the sequence that `batch` belongs to. Successors that may have been appended keep their numbers."""
         for each in queue.successors(batch):
             if not each.is_pinned:
@@ -173,7 +173,7 @@ class TransactionalSequenceNumbers(SequenceNumbers):
         self.unknown = set()
         self.is_held = False
 
-    def number(self, queue: Queue, batch: Batch) -> bool:
+    def number(self, queue: Queue, batch: ProducerBatch) -> bool:
         tp = queue.topic, queue.partition
         if self.is_held or self.partitions is not None and tp not in self.partitions:
             self.unknown.add(tp)
@@ -202,7 +202,7 @@ class TransactionalSequenceNumbers(SequenceNumbers):
             self.identity = None
         queue.identity = None
 
-    def restart(self, queue: Queue, batch: Batch, name: str, now: float) -> bool:
+    def restart(self, queue: Queue, batch: ProducerBatch, name: str, now: float) -> bool:
         # Before Kafka 2.5, brokers lose a producer's state when its records are deleted. Restarting at 0 reuses
         # sequence numbers: if a delayed request took them first, the broker would acknowledge this batch as its
         # duplicate.

@@ -17,7 +17,7 @@ delivery timeout.
 
 from kiel.exc import BrokerConnectionError, RecordTooLargeError, RequestTimeoutError
 lazy from kiel.exc import KielError
-lazy from kiel.producing.batch import Batch
+lazy from kiel.producing.batch import ProducerBatch
 
 # The limit may have been raised, so the target size doubles after this long without a rejection.
 RETRY_SECONDS = 60.0
@@ -101,7 +101,7 @@ def is_disconnect(error: KielError) -> bool:
     return error.stage in ("read", "write") and not error.permanent
 
 
-def is_suspect(batch: Batch, accepted_bytes: int, now: float, delivery_timeout: float) -> bool:
+def is_suspect(batch: ProducerBatch, accepted_bytes: int, now: float, delivery_timeout: float) -> bool:
     """Whether a batch whose latest attempt ended in a disconnect may be too large for the broker.
 
     `accepted_bytes` is the size of the largest acknowledged batch. A smaller one is suspected only when time runs out,
@@ -112,7 +112,7 @@ def is_suspect(batch: Batch, accepted_bytes: int, now: float, delivery_timeout: 
     return batch.is_oversized and now > batch.deadline - delivery_timeout / 2.0
 
 
-def explain(batch: Batch, error: KielError) -> KielError:
+def explain(batch: ProducerBatch, error: KielError) -> KielError:
     """Return the disconnect `error` with the batch's size and the remedy."""
     text = (
         "a %s of %d bytes for %s may exceed the broker's socket.request.max.bytes; set max_request_bytes below that "

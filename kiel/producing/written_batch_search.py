@@ -16,7 +16,7 @@ from kiel.protocol import errors, records
 from kiel.protocol.fetch import FetchPartition, FetchRequest, FetchTopic
 from kiel.protocol.records.batch import APPEND_TIME
 from kiel.runtime import futures
-lazy from kiel.producing.batch import Batch
+lazy from kiel.producing.batch import ProducerBatch
 lazy from kiel.producing.producer_interface import Producer
 lazy from kiel.protocol.fetch import FetchResponse
 lazy from kiel.protocol.primitives import Span
@@ -28,7 +28,7 @@ FETCH_BYTES = 1024 * 1024
 
 
 @gen.coroutine
-def search(client: Producer, batch: Batch) -> Any:
+def search(client: Producer, batch: ProducerBatch) -> Any:
     """Read the offsets in ``batch.search_range`` from the batch's broker, and return this attempt's Result."""
     cluster = client.cluster
     ids = cluster.cluster_id, cluster.topic_ids.get(batch.topic)
@@ -48,7 +48,7 @@ def search(client: Producer, batch: Batch) -> Any:
 
 
 @gen.coroutine
-def _find(client: Producer, batch: Batch) -> Any:
+def _find(client: Producer, batch: ProducerBatch) -> Any:
     """Return the stored batch or raise KielError. Narrows ``search_range``, so that a retry resumes the search."""
     offset, end = batch.search_range
     while offset < end and batch.waiters:
@@ -66,14 +66,14 @@ def _find(client: Producer, batch: Batch) -> Any:
     raise KielError("%s: the broker acknowledged a later batch, but this one is not in its log" % batch.partition_name)
 
 
-def _fetch_request(batch: Batch, offset: int) -> FetchRequest:
+def _fetch_request(batch: ProducerBatch, offset: int) -> FetchRequest:
     """Return a read_uncommitted fetch, because the batch may belong to an open transaction."""
     partition = FetchPartition(partition=batch.partition, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
     topic = FetchTopic(topic=batch.topic, partitions=[partition])
     return FetchRequest(max_wait_ms=0, min_bytes=1, isolation_level=0, topics=[topic], forgotten_topics_data=[])
 
 
-def _read_records(batch: Batch, response: FetchResponse) -> Span | None:
+def _read_records(batch: ProducerBatch, response: FetchResponse) -> Span | None:
     """Return the response's records, or None if it has none. Raise its error."""
     partitions = [each for topic in response.responses for each in topic.partitions]
     for each in [response] + partitions:
@@ -83,7 +83,7 @@ def _read_records(batch: Batch, response: FetchResponse) -> Span | None:
     return partitions[0].records if partitions else None
 
 
-def _scan(batch: Batch, span: Span | None) -> Iterator[records.Batch]:
+def _scan(batch: ProducerBatch, span: Span | None) -> Iterator[records.ProducerBatch]:
     """Yield the stored batches, up to and including the one that matches."""
     for stored in records.batches(span):
         yield stored
@@ -91,5 +91,5 @@ def _scan(batch: Batch, span: Span | None) -> Iterator[records.Batch]:
             return
 
 
-def _matches(batch: Batch, stored: records.Batch) -> bool:
+def _matches(batch: ProducerBatch, stored: records.ProducerBatch) -> bool:
     return (stored.producer_id, stored.producer_epoch) == batch.identity and stored.base_sequence == batch.sequence

@@ -45,7 +45,7 @@ class PartitionAllocator:
     def remove_topic(self, topic: str) -> Future[None]: ...
 
     # For kiel.coordination, not for applications
-    handovers: list[Any]
+    subclass_members: list[Any]
     link: Link
     owners: Owners
     offset_store: OffsetStore

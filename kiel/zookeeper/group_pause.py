@@ -28,7 +28,7 @@ PAUSED = "paused"
 
 # The field in the znode of a member that has yet to confirm the pause, and its value once the application is idle
 PAUSING = "pausing"
-HANDOVER = "its last commit and the release of its partitions"
+RELEASING = "its last commit and the release of its partitions"
 
 
 class GroupPause:

@@ -4,6 +4,7 @@ import functools
 from collections.abc import Callable
 
 from kiel.exc import UsageError
+from kiel.runtime.overrides import is_defined_by_subclass
 
 
 def _refuse(client_class: type, call: str, *methods: str) -> None:
@@ -11,18 +12,13 @@ def _refuse(client_class: type, call: str, *methods: str) -> None:
 
     A class that also overrides `call` has decided what that call does.
     """
-    if _is_overridden(client_class, call):
+    if is_defined_by_subclass(client_class, call):
         return
     for method in methods:
-        if _is_overridden(client_class, method):
+        if is_defined_by_subclass(client_class, method):
             name = client_class.__name__
             raise UsageError(f"{call}() would bypass {name}.{method}(); call {method}(), or override {call}() too")
 
 
 # Every consume() calls this.
 refuse: Callable[..., None] = functools.lru_cache(256)(_refuse)
-
-
-def _is_overridden(client_class: type, method: str) -> bool:
-    owner = next(each for each in client_class.__mro__ if method in vars(each))
-    return not owner.__module__.startswith("kiel.")

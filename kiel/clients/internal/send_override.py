@@ -8,11 +8,12 @@ import inspect
 from typing import Any
 
 from kiel.exc import UsageError
+from kiel.runtime.overrides import is_defined_by_subclass
 
 
-def check(producer_class: Any, base: Any) -> None:
-    """Raise UsageError if the class overrides the ``send()`` of `base` with one that takes a topic."""
-    if producer_class.send is not base.send and _takes_record(producer_class.send):
+def check(producer_class: Any) -> None:
+    """Raise UsageError if the class overrides ``send()`` with one that takes a topic."""
+    if is_defined_by_subclass(producer_class, "send") and _takes_record(producer_class.send):
         raise UsageError(
             f"{producer_class.__name__}.send() takes a record, but kiel dispatches all of its protocol requests "
             "through send({broker_id: request}); rename the method, and have it call produce(topic, message, key)"

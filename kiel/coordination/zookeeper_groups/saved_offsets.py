@@ -39,7 +39,7 @@ log = escaping.logger(__name__)
 
 RETRY_SECONDS = 1.0
 
-# How long a handover or close() waits for the writes
+# How long a revocation or close() waits for the writes
 FLUSH_SECONDS = 2.0
 
 IGNORED = (

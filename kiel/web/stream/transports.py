@@ -15,6 +15,7 @@ from typing import Any
 from tornado import concurrent, http1connection, iostream, web, websocket
 
 from kiel.runtime import awaitable_results, futures
+from kiel.runtime.overrides import is_inherited
 from kiel.web.stream import messages
 
 # OpenSSL rejects a shorter retry of a write, and Tornado retries with at most this much on Windows.
@@ -149,8 +150,3 @@ def _write_with_own_future(socket: iostream.IOStream, write: Callable[..., Any],
     written: asyncio.Future[None] = asyncio.Future()
     concurrent.future_add_done_callback(socket.write(b""), lambda _: futures.resolve(written, None))
     return written
-
-
-def is_inherited(method: Any, function: Any) -> bool:
-    """Whether a handler's `method` is `function`, and not an override in a subclass or on the instance."""
-    return getattr(method, "__func__", None) is function

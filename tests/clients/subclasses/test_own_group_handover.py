@@ -6,7 +6,7 @@ import contextlib
 import pytest
 
 import kiel
-from kiel.coordination.standalone import allocator_handover
+from kiel.coordination.standalone import allocator_member
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import connected
 from tests.support.own_group import OwnGroupConsumer
@@ -85,7 +85,7 @@ async def test_rolling_deploy_repeats_nothing(group, has_loop):
 @async_test
 async def test_member_that_makes_no_call_hands_over(group, is_acknowledged, monkeypatch, logbook):
     if not is_acknowledged:
-        monkeypatch.setattr(allocator_handover, "DRAIN_SECONDS", 0.05)
+        monkeypatch.setattr(allocator_member, "DRAIN_SECONDS", 0.05)
     group.may_finish.set()
     old = await group.join()
     assert len(list(await until(lambda: old.consume("t")))) == 10

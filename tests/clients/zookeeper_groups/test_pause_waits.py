@@ -11,7 +11,7 @@ from tornado import gen
 
 import kiel
 from kiel.coordination import revocation_gate
-from kiel.coordination.standalone import allocator_handover
+from kiel.coordination.standalone import allocator_member
 from kiel.exc import DeadlineError, NoOffsetsError, UsageError
 from kiel.handlers.process import handler_calls, rebalance_listener
 from kiel.zookeeper import allocator
@@ -87,7 +87,7 @@ CASES = [("kiel", style) for style in STYLES] + [("subclass", "own loop"), ("sub
 @pytest.fixture
 def group(kiel_cluster, kiel_zookeeper, monkeypatch, logbook):
     monkeypatch.setattr("kiel.clients.admin.group_pauses.POLL_SECONDS", 0.01)
-    monkeypatch.setattr(allocator_handover, "DRAIN_SECONDS", DRAIN_MS / 1000)
+    monkeypatch.setattr(allocator_member, "DRAIN_SECONDS", DRAIN_MS / 1000)
     monkeypatch.setattr(revocation_gate, "GRACE_SECONDS", 0.02)
     monkeypatch.setattr(allocator, "LOOK_AGAIN_SECONDS", 0.01)
     monkeypatch.setattr(handler_calls, "CANCELLED_SECONDS", 0.01)

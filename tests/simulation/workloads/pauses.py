@@ -7,7 +7,7 @@ import functools
 from tornado import gen
 
 import kiel
-from kiel.coordination.standalone import allocator_handover
+from kiel.coordination.standalone import allocator_member
 from kiel.testing.framing import pause_markers
 from tests.simulation import situations
 from tests.simulation.checks.pauses import ABANDONED_COMMIT, GROUP_PAUSED, HANDLED, HANDLING, REPLAYING, Handled, Replay
@@ -80,7 +80,7 @@ async def run(world):
     with contextlib.ExitStack() as stack:
         stack.enter_context(simulated_kazoo(server, world.network, faults.add_client))
         stack.enter_context(grouped_members.simulated_member_names(world))
-        stack.enter_context(overridden(allocator_handover, "DRAIN_SECONDS", DRAIN_SECONDS))
+        stack.enter_context(overridden(allocator_member, "DRAIN_SECONDS", DRAIN_SECONDS))
         stack.enter_context(registered(world.cluster.on_request, functools.partial(_note_abandoned_commit, world)))
         stack.callback(server.stop)
         await groups.run_members(world, operate(), member, lambda: True)

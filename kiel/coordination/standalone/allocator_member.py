@@ -30,7 +30,7 @@ DRAIN_SECONDS = 30.0
 POLL_SECONDS = 0.02
 
 
-class AllocatorHandover:
+class AllocatorMember:
     """Drives the same state machine as a GroupedConsumer's ZookeeperMember.
 
     :param follow: makes a topic's readers match ``readable``
@@ -57,7 +57,7 @@ class AllocatorHandover:
         self._alarm = clock.Alarm(lambda: consumer.loop, lambda: self._apply(self._machine.tick))
         self._paused_offsets = PausedOffsets(consumer, tasks, allocator)
         self._paused_offsets.follow()
-        allocator.handovers.append(self)
+        allocator.subclass_members.append(self)
         allocator.pause.consumers.append(self._delays_pause)
 
     @property
@@ -105,7 +105,7 @@ class AllocatorHandover:
 
     def _delays_pause(self) -> str | None:
         """Return what this member must finish before it confirms a pause, or None."""
-        return self._running_work() or (group_pause.HANDOVER if self._machine.partitions(*HELD) else None)
+        return self._running_work() or (group_pause.RELEASING if self._machine.partitions(*HELD) else None)
 
     def _is_drained(self) -> bool:
         if self.allocator.is_paused:
