@@ -233,7 +233,7 @@ def test_silent_member_is_told_its_acl_instead_of_its_version(cluster, monkeypat
         async with member(cluster, "loop", {2: ValueError}):
             with pytest.raises(kiel.UsageError, match="Read permission on group g.kiel-skip") as raised:
                 await skip(cluster, 2, 9)
-        assert "0.21" not in str(raised.value)
+        assert "0.21" not in str(raised.value) and "stop them" not in str(raised.value)
 
     monkeypatch.setattr(SkipChannel, "read", denied)
     asyncio.run(main())
