@@ -25,6 +25,10 @@ def has_headers(client: Client) -> bool:
     return version is None or version >= HAS_HEADERS
 
 
+def _has_failed(write: asyncio.Future[None]) -> bool:
+    return write.done() and (write.cancelled() or write.exception() is not None)
+
+
 class DeadLetterAccess:
     """The consumer sets ``new_writer``, which takes the group. ``own_group`` is that of a BaseConsumer subclass."""
 
@@ -54,9 +58,13 @@ class DeadLetterAccess:
         The Future raises KielError on failure. Cancelling it is safe, and the consumer's close() does so. If the
         record's previous attempt was passed to ``keep``, this returns that attempt instead.
         """
-        kept = self._kept.get((record.topic, record.partition), {}).pop(record.offset, None)
+        tp = record.topic, record.partition
+        kept = self._kept.get(tp, {}).pop(record.offset, None)
         if kept is not None and kept[0] == record:
             return kept[1]
+        if tp in self._kept:
+            # The cause of the other failures may have ended, and each would otherwise cost its record a backoff.
+            self._kept[tp] = {offset: each for offset, each in self._kept[tp].items() if not _has_failed(each[1])}
         if self._writer is None:
             assert self.group is not None
             self._writer = self.new_writer(self.group)
@@ -77,7 +85,7 @@ class DeadLetterAccess:
         self._kept[tp] = later | {record.offset: (record, write) for record, write in writes}
 
     def _count(self, topic: str, write: asyncio.Task[None]) -> None:
-        if not write.cancelled() and write.exception() is None:
+        if not _has_failed(write):
             self.written[topic] += 1
 
     def counts(self, topics: Iterable[str]) -> dict[str, int]:

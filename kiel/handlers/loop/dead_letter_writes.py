@@ -1,8 +1,8 @@
 """A loop's unfinished dead letters: how long it waits for them, and how consecutive ones share requests.
 
 The loop normally waits for a dead letter before it calls the handler again. After two consecutive rejections in a
-partition, it calls the handler for the next records while their dead letters are written, until a call succeeds or
-fails. It acknowledges none of those records before the earlier dead letters are stored.
+partition, it may call the handler for the next records while their dead letters are written, until a call succeeds or
+fails (``LoopBatch.may_run_ahead``). It acknowledges none of those records before the earlier dead letters are stored.
 
 A slow write ends the batch, but is no failure. Its partition is held until Kafka responds, and then moves past the
 finished records, so the handler does not get them again.
@@ -103,8 +103,7 @@ class DeadLetterWrites:
         return position == (self._partition, self._end) and self._follows_run(batch, position)
 
     def _follows_run(self, batch: LoopBatch, position: tuple[int, int] | None) -> bool:
-        """With manual commits, the handler could commit its record, and so the unwritten ones before it."""
-        if position is None or not batch.is_intact or batch.has_manual_commits:
+        if position is None or not batch.may_run_ahead:
             return False
         partition, offset = position
         run = self._runs.get(partition)

@@ -9,6 +9,7 @@ from kiel.runtime import clock
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import GROUP, connected, member_of
 from tests.support.loop_handlers import committed_offset
+from tests.support.own_group import OwnOffsetsConsumer
 from tests.support.waiting import until
 
 DLQ = "dlq.g.t"
@@ -273,3 +274,114 @@ async def test_late_failure_is_logged_for_a_record_that_its_handler_has_acknowle
     logbook.expect("writing its dead letter failed")
     logbook.allow("NOT_ENOUGH_REPLICAS")
     logbook.allow("TOPIC_AUTHORIZATION_FAILED")
+
+
+@each_mode
+@pytest.mark.parametrize("how", ["seeks past it", "seeks to it", "commits it"])
+@async_test
+async def test_handler_of_records_cannot_pass_an_unwritten_dead_letter(cluster, logbook, batch, how):
+    fill(cluster, 140)
+    consumer = await member_of(cluster)
+    sink = Sink(range(100, 120), lambda value: delay_writes(cluster) if value == 119 else None)
+
+    async def handle(argument):
+        offsets = [each.offset for each in argument] if batch else [argument.offset]
+        sink(offsets)
+        if offsets[0] != 120 or sink.finished.count(120) > 1:
+            return
+        if how == "commits it":
+            await consumer.commit_offsets({"t": {0: 121}})
+        else:
+            consumer.seek("t", 0, 121 if how == "seeks past it" else 120)
+
+    loop = kiel.consume_until_closed(consumer, "t", handle, records=True, batch=batch)
+    await until(lambda: "not been stored" in str(consumer.health().get("retrying")), seconds=20, interval=1)
+    assert sink.finished == list(range(100))
+    await consumer.close()
+    await loop
+    assert (await committed_offset(cluster), cluster.values(DLQ)) == (119, list(range(100, 119)))
+    logbook.expect("waiting for Kafka")
+    logbook.allow("not acknowledged")
+    logbook.expect(WRITTEN)
+    logbook.allow("NOT_ENOUGH_REPLICAS")
+
+
+@async_test
+async def test_subclass_with_its_own_group_stores_each_dead_letter_first(cluster, logbook):
+    fill(cluster, 140)
+    consumer = await connected(OwnOffsetsConsumer(cluster.brokers, GROUP))
+    consumer.assigned = {"t": [0]}
+    async with kiel.Admin(cluster.brokers) as admin:
+        await admin.set_offsets(GROUP, {"t": {0: 0}})
+    stored = []
+    sink = Sink(range(100, 120), lambda value: stored.append(len(cluster.values(DLQ))))
+    await finish(cluster, consumer, kiel.consume_until_closed(consumer, "t", sink))
+    assert stored == list(range(20))
+    logbook.expect(WRITTEN)
+
+
+@each_mode
+@async_test
+async def test_failed_writes_are_not_reported_after_the_topic_has_recovered(cluster, logbook, batch):
+    def refuse(value):
+        if value == 150 and sink.rejected.count(150) == 1:
+            cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 100000)
+
+    fill(cluster, 400)
+    consumer = await member_of(cluster)
+    sink = Sink(range(100, 300), refuse)
+    loop = kiel.consume_until_closed(consumer, "t", sink, batch=batch)
+    await until(lambda: consumer.health().get("retrying", {}).get("t", {}).get("attempts", 0) > 10)
+    cluster.clear_errors("produce")
+    sink.rejected.clear()
+    sink.on_reject = lambda value: None
+    await finish(cluster, consumer, loop)
+    assert len(sink.rejected) - len(set(sink.rejected)) <= 1
+    assert sorted(cluster.values(DLQ)) == list(range(100, 300))
+    logbook.expect("writing its dead letter failed")
+    logbook.expect(WRITTEN)
+    logbook.allow("TOPIC_AUTHORIZATION_FAILED")
+
+
+@async_test
+async def test_failed_write_is_not_reported_as_the_timeout_of_a_later_call(cluster, logbook):
+    def refuse(value):
+        if value == 119:
+            cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 100000)
+
+    async def handle(value):
+        sink(value)
+        if value == 120:
+            await asyncio.Event().wait()
+
+    fill(cluster, 140)
+    consumer = await member_of(cluster)
+    sink = Sink(range(100, 120), refuse)
+    loop = kiel.consume_until_closed(consumer, "t", handle, handler_timeout_ms=200)
+    await until(lambda: consumer.health().get("retrying", {}).get("t", {}).get("attempts", 0) > 2)
+    await consumer.close()
+    await loop
+    assert 120 in sink.finished
+    assert not any("HandlerTimeoutError" in line for line in logbook.lines())
+    logbook.expect("writing its dead letter failed")
+    logbook.allow(WRITTEN)
+    logbook.allow("TOPIC_AUTHORIZATION_FAILED")
+
+
+@async_test
+async def test_batch_handler_can_fail_twice_within_consecutive_rejections(cluster, logbook):
+    outages = [150, 152]
+
+    def handle(values):
+        if outages and values[0] == outages[0]:
+            raise OSError("outage at %d" % outages.pop(0))
+        sink(values)
+
+    fill(cluster, 300)
+    consumer = await member_of(cluster)
+    sink = Sink(range(100, 200))
+    await finish(cluster, consumer, kiel.consume_until_closed(consumer, "t", handle, batch=True))
+    assert (cluster.values(DLQ), sink.finished) == (list(range(100, 200)), [*range(100), *range(200, 300)])
+    assert not outages and not any("KeyError" in line for line in logbook.lines())
+    logbook.expect("outage at")
+    logbook.expect(WRITTEN)
