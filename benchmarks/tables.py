@@ -58,26 +58,22 @@ HEADLINES = {
         "p99 event-loop lag while a web server consumes a backlog (ms)"
     ),
     ("service-batches", "Consume batches"): "CPU time per record in a backlog with keys and headers (µs)",
+    ("cluster-10", "Three brokers, 10 records/s (CPU µs/record)"): "CPU time per record at 10 records/s (µs)",
+    ("cluster-2000", "Three brokers, 2,000 records/s (CPU µs/record)"): "CPU time per record at 2,000 records/s (µs)",
     ("broker_faults", "Dead host, longest wait (s)"): "Longest `produce()` when a broker's host dies (s)",
 }
 # {heading in the README: {heading on the performance page: format of its figure}}
 HEADLINE_COLUMNS = {
-    "aiokafka": {"aiokafka": "%s", "aiokafka (yielding)": "%s with `sleep(0)` per batch"},
+    "aiokafka": {
+        "aiokafka": "%s",
+        "aiokafka (yielding)": "%s with `sleep(0)` per batch",
+        "aiokafka (min bytes)": "%s with `fetch_min_bytes`",
+    },
     "confluent-kafka": {
         "confluent-kafka": "%s",
         "confluent (asyncio)": "%s (asyncio)",
         "confluent (blocking)": "%s (blocking)",
     },
-}
-LIVE_INTRODUCTION = (
-    "For a consumer that is caught up on three brokers, each cell is CPU time per record (µs) / median latency (ms)."
-)
-# {heading on the performance page: heading in the README}
-LIVE_COLUMNS = {
-    "kiel": "kiel",
-    "aiokafka": "aiokafka",
-    "aiokafka (min bytes)": "aiokafka with `fetch_min_bytes`",
-    "confluent (blocking)": "confluent-kafka (blocking)",
 }
 
 
@@ -165,18 +161,6 @@ def _markdown(grid: list[list[str]]) -> str:
     return "\n".join("| %s |" % " | ".join(cells) for cells in [heading, rule, *body])
 
 
-def _live_pairs(saved: Saved) -> Iterator[tuple[int, Row, Row]]:
-    """Yield each measured rate on three brokers, with its rows of CPU time and median latency."""
-    for each in scenarios.CLUSTER:
-        found = rows.of_scenarios(saved, [(each.name, *CPU), (each.name, *P50)])
-        if len(found) == 2:
-            yield each.job["live_rate"], found[0], found[1]
-
-
-def _live_cell(cpu: Row, latency: Row, heading: str) -> str:
-    return "%s / %s" % (_median(cpu, heading), _median(latency, heading)) if heading in cpu.by_heading else ""
-
-
 def headlines(saved: Saved) -> str:
     """Return some rows of the performance page in Markdown, for the README."""
     published = _published_rows(saved)
@@ -184,7 +168,8 @@ def headlines(saved: Saved) -> str:
     versions = set()
 
     def marked(label: str, row: Row) -> str:
-        versions.add(provenance.machine_of(saved, row.source)["kiel"])
+        major, minor, *_ = provenance.machine_of(saved, row.source)["kiel"].split(".")
+        versions.add(f"{major}.{minor}")
         return label + "".join(footnotes.marker(note) for note in row.all_notes)
 
     grid = [["Lower is better", "kiel", *HEADLINE_COLUMNS]]
@@ -193,11 +178,5 @@ def headlines(saved: Saved) -> str:
             row = published[key]
             peers = [_headline_cell(row, formats) for formats in HEADLINE_COLUMNS.values()]
             grid.append([marked(label, row), _median(row, "kiel"), *peers])
-    live = [["Records/s", *LIVE_COLUMNS.values()]]
-    for rate, cpu, latency in _live_pairs(saved):
-        live.append([marked(format(rate, ","), cpu), *(_live_cell(cpu, latency, each) for each in LIVE_COLUMNS)])
-    parts = [_markdown(grid)]
-    if len(live) > 1:
-        parts += [LIVE_INTRODUCTION, _markdown(live)]
     caption = "The figures are medians, measured with kiel %s." % ", ".join(sorted(versions))
-    return "\n\n%s\n\n" % "\n\n".join([*parts, caption, *footnotes.notes()])
+    return "\n\n%s\n\n" % "\n\n".join([_markdown(grid), caption, *footnotes.notes()])

@@ -187,9 +187,9 @@ def test_readme_has_one_figure_per_client_and_cost(tmpdir):
         comparison(fault + ", longest wait", [seconds], "aiokafka", [40])
         for fault, seconds in (("Dead host", 30), ("Dead host with fast_failover", 8), ("Slow broker", 12))
     ]
-    readme, _ = publish(tmpdir, (MACHINE, {"cluster-200": clients}), suites={"broker_faults": {"rows": rows}})
-    assert readme.count("\n|") == 6
-    assert "| 200 | 80 / 2.0 |  | 20 / 12 |  |" in readme
+    readme, _ = publish(tmpdir, (MACHINE, {"cluster-2000": clients}), suites={"broker_faults": {"rows": rows}})
+    assert readme.count("\n|") == 4
+    assert "2,000 records/s (µs) | 80 | 20 with `fetch_min_bytes` |  |" in readme
     assert "host dies (s) [1] | 30 | 40 |  |" in readme
 
 
@@ -242,8 +242,8 @@ def test_inconclusive_comparison_is_not_published(tmpdir):
     clients["kiel"] = rounds("cpu_us", *[10] * 5)
     row = comparison("noisy suite", noisy, "aiokafka", [10] * 5)
     report.save(str(tmpdir.join("results.json")), MACHINE, {}, {"avro": {"rows": [row]}})
-    readme, tables = publish(tmpdir, (MACHINE, {"cluster-200": clients}))
-    assert "200 records/s" not in readme + tables and "noisy suite" not in tables
+    readme, tables = publish(tmpdir, (MACHINE, {"cluster-2000": clients}))
+    assert "2,000 records/s" not in readme + tables and "noisy suite" not in tables
 
 
 def test_expected_spread_is_published(tmpdir):
@@ -252,10 +252,10 @@ def test_expected_spread_is_published(tmpdir):
     assert "recovery (s) 10 10 1.000 (0.10–3.0), inconclusive" in tables
 
 
-@pytest.mark.parametrize("rate, is_marked", [(196, False), (160, True)])
+@pytest.mark.parametrize("rate, is_marked", [(1960, False), (1600, True)])
 def test_live_run_that_missed_its_rate_has_a_footnote(tmpdir, rate, is_marked):
     runs = [{"rate": rate, "cpu_us": 400, "latency_ms": 2, "seconds": 2}]
-    for page in publish(tmpdir, (MACHINE, {"cluster-200": {"kiel": runs}})):
+    for page in publish(tmpdir, (MACHINE, {"cluster-2000": {"kiel": runs}})):
         assert (MISSED_RATE in page) == is_marked
 
 
