@@ -10,7 +10,8 @@ from tests.support.batches import batch
 from tests.support.clients import SCRIPTED, connected, consumer_of
 from tests.support.consuming import gathered
 from tests.support.loop import on_loop
-from tests.support.scripted import KAFKA_4_4, ScriptedCluster
+from tests.support.old_scripted import begin_starting, finish_starting
+from tests.support.scripted import KAFKA_2_0, KAFKA_4_4, ScriptedCluster
 from tests.support.waiting import failure, until
 
 
@@ -82,5 +83,31 @@ def test_subscribed_topic_that_appears_later_starts_at_its_beginning(topics, log
         yield consumer.wait_until_ready()
         restore(cluster)
         assert sorted((yield gathered(consumer, "t", 2, start=None))) == [0, 1]
+        logbook.allow("to be created")
+        yield consumer.close()
+
+
+@pytest.mark.parametrize("style", ["during the first call", "after the error", "list", "pattern"])
+@on_loop(60)
+def test_old_topic_that_a_starting_broker_omits_is_not_replayed(style, logbook):
+    with ScriptedCluster(brokers=1, versions=KAFKA_2_0) as cluster:
+        restore(cluster)
+        begin_starting(cluster.brokers[0])
+        consumer = yield consumer_of(cluster, metadata_max_age_ms=1000)
+        if style == "during the first call":
+            call = consumer.consume("t")
+            yield until(lambda: "t" in consumer.cluster.topic_errors)
+        elif style == "after the error":
+            assert isinstance((yield failure(consumer.consume("t"))), kiel.UnknownTopicError)
+        else:
+            yield consumer.subscribe(["t"] if style == "list" else re.compile("t"))
+            yield consumer.cluster.refresh()
+        finish_starting(cluster.brokers[0])
+        if style == "during the first call":
+            assert (yield call) == []
+        while not cluster.seen("fetch"):
+            assert (yield consumer.consume("t")) == []
+        cluster.append("t", 0, batch([b"2"]))
+        assert (yield gathered(consumer, "t", 1, start=None)) == [2]
         logbook.allow("to be created")
         yield consumer.close()
