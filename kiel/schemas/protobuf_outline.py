@@ -25,14 +25,14 @@ def message_paths(text: str, counts_maps: bool = False) -> dict[str, Path]:
     return dict(_paths(file.message_type))
 
 
-def message_names(text: str) -> dict[Path, str]:
+def message_names(text: str, expected: str) -> dict[Path, str]:
     """Return {message indexes: name without the package}.
 
     confluent-kafka takes the indexes from the class's descriptor, even if the schema is registered as text. They
-    therefore apply where the text has no message.
+    therefore apply where the text has no message, or where they name the `expected` one.
     """
     found = [*message_paths(text, counts_maps=True).items(), *message_paths(text).items()]
-    return {path: name for name, path in found}
+    return {path: name for name, path in found} | {path: name for name, path in found if name == expected}
 
 
 def _paths(messages: Any, scope: str = "", parent: Path = ()) -> Iterator[tuple[str, Path]]:
