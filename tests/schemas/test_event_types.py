@@ -9,6 +9,7 @@ import pytest
 
 import kiel
 from kiel.schemas import Avro, JsonSchema, Protobuf
+from kiel.serde.interface import when_ready
 from tests.support.asyncio_loop import async_test
 from tests.support.schema_consumers import consume_values, member
 from tests.support.schema_models import base_model, dataclass, struct
@@ -148,10 +149,11 @@ async def test_protobuf_message_may_move_and_gain_fields(kiel_registry, registry
     assert await decode(Protobuf(registry, Paid), data) == Paid(id=1)
 
 
+@pytest.mark.parametrize("sibling", ["", "message Note {}"])
 @pytest.mark.parametrize("indexes", [b"\4\0\0", b"\4\0\2"])
 @async_test
-async def test_protobuf_indexes_may_count_map_entries(kiel_registry, registry, indexes):
-    text = "message Paid { map<string, string> tags = 2; message Data { int32 id = 1; } }"
+async def test_protobuf_indexes_may_count_map_entries(kiel_registry, registry, indexes, sibling):
+    text = "message Paid { map<string, string> tags = 2; message Data { int32 id = 1; } %s }" % sibling
     data = framed(kiel_registry.register("orders-value", text, "PROTOBUF"), indexes + b"\x08\1")
     assert (await decode(Protobuf(registry, message_class("shop.Paid.Data", EVENTS)), data)).id == 1
 
@@ -200,40 +202,44 @@ def json_record(kiel_registry, subject, schema, value={"id": 1}):
 
 @each_model
 @async_test
-async def test_json_record_of_another_title_and_subject_is_not_delivered(kiel_registry, registry, define):
+async def test_json_record_of_another_title_is_not_delivered_under_a_record_strategy(kiel_registry, registry, define):
     data = json_record(kiel_registry, "orders-Refunded", titled("Refunded"))
     paid = define("Paid", id=int)
-    for options in {"model": paid}, {"schema": titled("Paid")}, {"model": paid, "validate": False}:
+    for options in {"subject": "record"}, {"subject": "topic-record", "validate": False}:
         with pytest.raises(kiel.SchemaError, match="'Refunded' cannot be read as 'Paid'"):
-            await decode(JsonSchema(registry, **options), data)
+            await decode(JsonSchema(registry, model=paid, **options), data)
     with pytest.raises(kiel.SchemaMismatchError, match="'Refunded' cannot be read as 'Paid'"):
         await decode(JsonSchema(registry, titled("Paid"), subject="topic-record"), data)
     note = json_record(kiel_registry, "orders-Note", {"title": "Note"}, {"text": "a"})
     with pytest.raises(kiel.SchemaMismatchError, match="id"):
-        await decode(JsonSchema(registry, model=paid), note)
+        await decode(JsonSchema(registry, model=paid, subject="record"), note)
 
 
-@pytest.mark.parametrize(
-    "subject, schema",
-    [
-        ("other", titled("Order Paid")),
-        ("other", titled("shop.OrderPaid")),
-        ("other", {}),
-        ("orders-value", titled("A")),
-    ],
-)
+@pytest.mark.parametrize("schema", [titled("Order Paid"), titled("shop.OrderPaid"), {}])
 @async_test
-async def test_json_title_may_be_spelled_differently_or_change_in_its_subject(kiel_registry, registry, subject, schema):
-    data = json_record(kiel_registry, subject, schema)
+async def test_json_title_may_be_spelled_differently(kiel_registry, registry, schema):
+    data = json_record(kiel_registry, "other", schema)
     paid = dataclass("OrderPaid", id=int)
-    for serde in JsonSchema(registry, titled("OrderPaid"), paid), JsonSchema(registry, model=paid):
-        assert await decode(serde, data) == paid(1)
+    for reader in titled("OrderPaid"), None:
+        assert await decode(JsonSchema(registry, reader, paid, subject="record"), data) == paid(1)
+
+
+@pytest.mark.parametrize("subject", ["orders-value", "copied-value"])
+@async_test
+async def test_json_title_is_free_text_under_the_default_strategy(kiel_registry, registry, subject):
+    data = json_record(kiel_registry, subject, titled("A customer's order"))
+    model = dataclass("OrderModel", id=int)
+    for serde in JsonSchema(registry, titled("Order"), model), JsonSchema(registry, model=model):
+        assert await decode(serde, data) == model(1)
+        # A function that wraps the format passes no topic.
+        assert await when_ready(lambda serde=serde: serde(data), 60000) == model(1)
+    assert {method for method, _ in kiel_registry.requests()} == {"GET"}
 
 
 @async_test
 async def test_json_reader_without_a_name_reads_every_title(kiel_registry, registry):
     data = json_record(kiel_registry, "orders-Refunded", titled("Refunded"))
-    for serde in JsonSchema(registry), JsonSchema(registry, {"required": ["id"]}):
+    for serde in JsonSchema(registry, subject="record"), JsonSchema(registry, {"required": ["id"]}):
         assert await decode(serde, data) == {"id": 1}
 
 

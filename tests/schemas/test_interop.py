@@ -173,7 +173,7 @@ def json_events(registry, peer, conf):
 
     schemas = [titled("Paid", "id"), titled("Paid", "id", "n"), titled("Refunded", "id")]
     writers = [(JSONSerializer(json.dumps(each), peer, conf=conf), {"id": 1}) for each in schemas]
-    return JsonSchema(registry, model=dataclass("Paid", id=int)), writers
+    return JsonSchema(registry, model=dataclass("Paid", id=int), subject="topic-record"), writers
 
 
 def protobuf_events(registry, peer, conf):
