@@ -89,3 +89,5 @@ COORDINATOR = 2
 def assign_roles(world):
     world.cluster.set_leader(TOPIC, 0, LEADER)
     world.cluster.state.coordinators.update({(GROUP_KEY, GROUP): COORDINATOR, (TRANSACTION, "billing"): COORDINATOR})
+    # An election moves only the coordinators that are listed.
+    world.cluster.state.coordinators[GROUP_KEY, GROUP + ".kiel-pause"] = COORDINATOR
