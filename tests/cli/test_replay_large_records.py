@@ -5,6 +5,7 @@ import os
 import pytest
 
 from tests.support import commands
+from tests.support.replays import take_replays
 
 pytestmark = pytest.mark.slow
 
@@ -18,6 +19,7 @@ def cluster(kiel_cluster):
     kiel_cluster.create_topic("baskets", 1)
     kiel_cluster.create_topic(DEAD, 1)
     kiel_cluster.create_topic(RETRY, 1, configs={"max.message.bytes": 2000})
+    take_replays(kiel_cluster.brokers, "shop", RETRY)
     for offset, (key, value) in enumerate([("a", "first"), ("a", LARGE), ("a", "last"), ("b", "other")]):
         origin = {"topic": "baskets", "partition": "0", "offset": str(offset), "group": "shop"}
         headers = {"__dlq.errors." + name: text for name, text in origin.items()}

@@ -10,6 +10,7 @@ from kiel.testing import EmbeddedRegistry
 from tests.support import schema_rules
 from tests.support.asyncio_loop import async_test
 from tests.support.certificates import Authority, server_context
+from tests.support.replays import take_replays
 from tests.support.schema_consumers import failure_after
 from tests.support.schemas import framed, record
 
@@ -75,6 +76,8 @@ def test_replay_filters_decoded_values_and_sends_the_original_bytes(run, kiel_cl
         origin = {"topic": "orders", "partition": "0", "offset": str(offset)}
         headers = {"__dlq.errors." + name: text for name, text in origin.items()}
         kiel_cluster.produce("dlq.shop.orders", value, serializer=bytes, headers=headers)
+    kiel_cluster.create_topic("retry.shop.orders.0s", 1)
+    take_replays(kiel_cluster.brokers, "shop", "retry.shop.orders.0s")
     line = "replay dlq.shop.orders --where id=7 --json"
     _, out, err = run(line)
     assert json.loads(out)["sent"] == 0 and "decode 4 record(s)" in err

@@ -1,6 +1,7 @@
 """The retry and dead-letter topics of process() against Apache Kafka."""
 
 import asyncio
+import concurrent.futures
 import contextlib
 import os
 import uuid
@@ -110,9 +111,11 @@ def test_replay_uses_custom_topic_names_when_source_has_maximum_limits(kafka, na
     fill(kafka, name, range(3), {"max.message.bytes": 2**31 - 1, "retention.ms": 2**63 - 1})
     options = dict(retry_later_ms=10, retry_topic="{topic}-retry-{delay}", dead_letter_topic="{group}.DLT")
     process(kafka, name, fail, "dead_lettered", 3, **options)
-    status, out, _ = commands.run(tmp_path, commands.command_line(kafka, "replay", name + ".DLT"))
+    with concurrent.futures.ThreadPoolExecutor() as executor:
+        command = executor.submit(commands.run, tmp_path, commands.command_line(kafka, "replay", name + ".DLT"))
+        assert process(kafka, name, id, count=3, **options) == [0, 1, 2]
+    status, out, _ = command.result()
     assert status == 0 and "3 records replayed to %s-retry-0s" % name in out.decode()
-    assert process(kafka, name, id, count=3, **options) == [0, 1, 2]
 
 
 @pytest.mark.parametrize("is_transactional", [False, True])

@@ -1,0 +1,103 @@
+"""The client through which a consume loop reads a replay topic. It delivers the original records."""
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+lazy from tornado.concurrent import Future
+
+from kiel.clients.internal import internal_api
+from kiel.consuming.consume_call import PartitionSource
+from kiel.coordination.skips.skip_requests import SkipRequests
+from kiel.exc import DeserializationError
+from kiel.handlers.failures.retry_topics import original
+from kiel.handlers.process.retry_topic_reader import RetryTopicReader
+from kiel.protocol.records import Record
+from kiel.serde.record_deserializer import RecordDeserializer
+lazy from kiel.clients.consumer import BaseConsumer
+lazy from kiel.consuming.assignment import Assignment
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.type_aliases import TP
+
+
+class ReplayReader(RetryTopicReader):
+    """Its positions, holds and skips use the replay topic's offsets. The group commits those that it acknowledges.
+
+    :param topic: the source topic
+    :param is_owner: returns whether the member may commit a replay partition now
+    """
+
+    def __init__(self, group: GroupContext, topic: str, is_owner: Callable[[TP], bool]) -> None:
+        member: Any = group.client
+        expired = group.assignment.fetcher.read_counts.expired
+        super().__init__(expired, lambda: member.closing, **internal_api.client_settings(member))
+        self._member: BaseConsumer[Any, Any] = member
+        self._source = self._replay_source = ReplaySource(self._assignment, group, topic)
+        self._assignment.on_acknowledged.append(group.offsets.acknowledge)
+        holds = self._fetcher.holds
+        holds.skip_requests = SkipRequests(group.name, self, self._tasks, self._assignment, is_owner)
+        holds.dead_letters.own_group = group.name
+        holds.dead_letters.new_writer = lambda *_: self._replay_source
+
+    def configure(self, wants_records: bool) -> None:
+        """Deliver records as the member would."""
+        member = self._member
+        self.on_error = member.on_error
+        self.max_poll_records = member.max_poll_records
+        self.max_decompressed_bytes = member.max_decompressed_bytes
+        self.skipped = member.skipped
+        # A loop omits a tombstone's value, and a Record that is None.
+        self._deserializers = _RestoringDeserializer(member, self._replay_source, None if wants_records else Record())
+        self.deserializer = self._deserializers.deserializer
+        self.key_deserializer = self._deserializers.key_deserializer
+
+
+class ReplaySource(PartitionSource):
+    """Ties a ReplayReader to the member's group, and to the source topic."""
+
+    group: GroupContext
+    replayed_topic: str
+
+    def __init__(self, assignment: Assignment, group: GroupContext, topic: str) -> None:
+        super().__init__(assignment)
+        self.group = group
+        self.replayed_topic = topic
+
+    def barrier(self) -> Future[None] | None:
+        return self.group.barrier()
+
+    def acknowledged(self) -> None:
+        self.group.acknowledged()
+
+    def restore(self, record: Record) -> Record | None:
+        """Return the raw original of a replayed record, or None if that is for another topic or group."""
+        found = original(record, self.replayed_topic, self.group.name)
+        return None if found is None else found.record
+
+    def original(self, record: Record) -> Record:
+        return self.restore(record) or record
+
+    def write(self, record: Record, error: BaseException, attempts: int) -> Any:
+        """A record that fails again returns to its own dead-letter topic, through the member's writer."""
+        return self.group.assignment.fetcher.holds.dead_letters.write(self.original(record), error, attempts)
+
+
+class _RestoringDeserializer(RecordDeserializer):
+    """Deserializes the original record. Another group's record becomes `omitted`, which no handler receives."""
+
+    def __init__(self, member: BaseConsumer[Any, Any], source: ReplaySource, omitted: Any) -> None:
+        # With a key deserializer, a Delivery passes whole records.
+        super().__init__(member.deserializer, member.key_deserializer or bytes)
+        self._source = source
+        self._omitted = omitted
+
+    def record(self, raw: Record) -> Any:
+        found = self._source.restore(raw)
+        return self._omitted if found is None else super().record(found)
+
+    def error(self, raw: Record, cause: Exception) -> DeserializationError:
+        error = super().error(self._source.original(raw), cause)
+        error.args = ("%s (replayed as %s[%d] at offset %d)" % (error, raw.topic, raw.partition, raw.offset),)
+        return error
+
+    def prefetch(self, upcoming: Iterable[Record]) -> list[Future[Any]]:
+        return super().prefetch(filter(None, map(self._source.restore, upcoming)))
