@@ -13,7 +13,7 @@ from tornado import gen
 from tornado.concurrent import Future
 from tornado.iostream import StreamClosedError
 
-from kiel.exc import Retry
+from kiel.exc import DeserializationError, Retry
 from kiel.protocol.records import convert, with_content
 from kiel.runtime import awaitable_results, callback_errors, futures
 from kiel.serde.interface import Serde
@@ -120,6 +120,10 @@ class RecordDeserializer:
         if type(value) not in _PLAIN_TYPES and awaitable_results.is_awaitable(value):
             return ChainedResult(value, lambda value: with_content(raw, key, value))
         return with_content(raw, key, value)
+
+    def error(self, raw: Record, cause: Exception) -> DeserializationError:
+        """Return the error for a record that it has failed to deserialize."""
+        return DeserializationError(raw, cause)
 
     def for_values(
         self, topic: str, values: list[bytes | None], headers: Iterable[Any] | None

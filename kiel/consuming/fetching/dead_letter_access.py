@@ -26,13 +26,17 @@ def has_headers(client: Client) -> bool:
 
 
 class DeadLetterAccess:
-    """The consumer sets ``new_writer``, which takes the group. ``own_group`` is that of a BaseConsumer subclass."""
+    """The consumer sets ``new_writer``, which takes the group and a name template or None.
 
-    new_writer: Callable[[str], Writer]
+    ``own_group`` is that of a BaseConsumer subclass. ``templates`` is {topic: the `dead_letter_topic` of its loop}.
+    """
+
+    new_writer: Callable[[str, str | None], Writer]
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._writer: Writer | None = None
+        self._writers: dict[str | None, Writer] = {}  # by template
+        self.templates: dict[str, str | None] = {}
         self._kept: dict[TP, dict[int, tuple[Record, asyncio.Future[None]]]] = {}  # by offset
         self.own_group: str | None = None
         self.written: collections.Counter[str] = collections.Counter()  # by the topic of the failed record
@@ -57,10 +61,11 @@ class DeadLetterAccess:
         kept = self._kept.get((record.topic, record.partition), {}).pop(record.offset, None)
         if kept is not None and kept[0] == record:
             return kept[1]
-        if self._writer is None:
+        template = self.templates.get(record.topic)
+        if template not in self._writers:
             assert self.group is not None
-            self._writer = self.new_writer(self.group)
-        write = self._writer.write(record, error, attempts)
+            self._writers[template] = self.new_writer(self.group, template)
+        write = self._writers[template].write(record, error, attempts)
         write.add_done_callback(lambda done: self._count(record.topic, done))
         return write
 

@@ -80,6 +80,7 @@ class StrandedRetryWarning:
         unread = {topic for topic, _ in result.committed if DELAY.search(topic)}.difference(group.subscription.topics)
         if group.assignment.processor is not None:
             unread -= group.assignment.processor.retry_topics(unread)
+        unread -= {each.name for topic, each in group.assignment.replays.items() if topic in group.assignment.loops}
         offsets = {
             tp: committed.offset
             for tp, committed in result.committed.items()

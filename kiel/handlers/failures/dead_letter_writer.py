@@ -60,8 +60,10 @@ def failure_topics(client_settings: dict[str, Any], transactional_id: str | None
 class DeadLetterWriter:
     """Writes to ``dlq.GROUP.TOPIC``. Its clients connect for the first write, and close with the owner of `tasks`."""
 
-    def __init__(self, group: str, client_settings: dict[str, Any], tasks: BackgroundTasks) -> None:
-        self._names = FailureTopicNames(group)
+    def __init__(
+        self, group: str, client_settings: dict[str, Any], tasks: BackgroundTasks, template: str | None = None
+    ) -> None:
+        self._names = FailureTopicNames(group, dead_letter=template)
         self._tasks = tasks
         self._log = DeadLetterLog(log, group)
         producer = OutputProducer(None, **client_settings)

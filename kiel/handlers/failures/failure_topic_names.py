@@ -13,7 +13,7 @@ REPLAY_DELAY = 0
 # Characters reserved for the delay when a long default name is truncated
 DELAY_CHARACTERS = 16
 
-RENAME = "choose other names with the retry_topic and dead_letter_topic arguments of process()"
+RENAME = "choose other names with the dead_letter_topic argument, or the retry_topic argument of process()"
 
 _PLACEHOLDER = re.compile(r"\{(?:group|topic|delay)\}")
 _ILLEGAL = re.compile("[^A-Za-z0-9._-]")
