@@ -16,6 +16,7 @@ from tests.simulation.workloads import (
     processing_operations,
     processing_tour,
     producers,
+    replays,
     share_groups,
     share_operations,
     single_consumers,
@@ -201,4 +202,13 @@ WORKLOADS["group-pause"] = Workload(
     excluded_faults=tuple(name for name in FAULTS if name not in pauses.FAULTS),
     old_broker_share=0.2,
     spares=("tour", "produce", "group", "grouped"),
+)
+WORKLOADS["replay"] = Workload(
+    replays.run,
+    3,
+    replays.TOPICS,
+    excluded_faults=tuple(name for name in FAULTS if name not in replays.FAULTS),
+    # The members look for a new replay topic every 10 s.
+    fault_seconds=(20, 30),
+    spares=("tour",),
 )
