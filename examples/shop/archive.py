@@ -12,18 +12,12 @@ from validation import check
 class Archive:
     def __init__(self, create_member, database):
         self.consumer = create_member(
-            "archive",
-            max_poll_records=500,
-            fetch_interval_ms=1000,
-            max_wait_time=2000,
-            api_timeout_ms=10000,  # a commit must fail before the handler times out
+            "archive", max_poll_records=500, fetch_interval_ms=1000, max_wait_time=2000
         )
         self.database = database
 
     def start(self, topic):
-        return kiel.consume_until_closed(
-            self.consumer, topic, self.store, batch=True, handler_timeout_ms=60000
-        )
+        return kiel.consume_until_closed(self.consumer, topic, self.store, batch=True)
 
     @gen.coroutine
     def store(self, orders):

@@ -26,7 +26,6 @@ FRAGMENTS = [
     ("docs/tracing.rst", "tracing.extract"),
     ("docs/transactions.rst", "async def convert"),
     ("docs/tutorial.rst", "# test_billing.py"),
-    ("docs/tutorial.rst", "# replay.py"),  # ends with its topic; test_tutorial.py runs it
 ]
 
 OWN_LOOP = "consume()"

@@ -103,8 +103,7 @@ def test_outage_fails_the_post_and_readiness_but_not_liveness(cluster, kiel_zook
 @on_loop(90)
 def test_next_process_bills_the_order_of_a_hung_handler(cluster, kiel_zookeeper, logbook):
     cluster.produce("orders", ORDER)
-    timeout = "bill_all, batch=True, handler_timeout_ms=%d"
-    hung = Service(cluster, kiel_zookeeper, (timeout % 60000, timeout % 500))
+    hung = Service(cluster, kiel_zookeeper, ("bill_all, batch=True", "bill_all, batch=True, handler_timeout_ms=500"))
     hung.shop.billing.bill = lambda order: concurrent.Future()
     yield hung.start()
     yield until(lambda: "retrying" in hung.shop.billing.consumer.health())
@@ -139,12 +138,7 @@ def test_failed_invoice_is_reported_and_retried_but_not_rejected(cluster, kiel_z
 @on_loop(90)
 def test_archive_stores_only_one_batch_while_commits_fail(cluster, kiel_zookeeper, logbook):
     cluster.produce_many("orders", [ORDER] * 20)
-    service = Service(
-        cluster,
-        kiel_zookeeper,
-        ("max_poll_records=500", "max_poll_records=5"),
-        ("api_timeout_ms=10000", "api_timeout_ms=500"),
-    )
+    service = Service(cluster, kiel_zookeeper, ("max_poll_records=500", "max_poll_records=5, api_timeout_ms=500"))
     stored = []
 
     def insert(orders):

@@ -18,6 +18,7 @@ from tests.docs import blocks
 from tests.support import process, shop_example
 from tests.support.kafka import free_ports
 from tests.support.loop import on_loop
+from tests.support.replays import replay
 from tests.support.waiting import until
 
 FILES = dict(shop_example.FILES, **{"guide.py": blocks.containing("docs/shutdown.rst", "def run(main)")})
@@ -108,7 +109,7 @@ def test_shop_accepts_orders_while_its_readiness_probe_announces_the_shutdown(pr
 
 @on_loop(90)
 def test_shop_serves_during_a_hung_insert_and_exits_on_sigterm(program):
-    edit(program, "archive.py", "handler_timeout_ms=60000", "handler_timeout_ms=500")
+    edit(program, "archive.py", "batch=True", "batch=True, handler_timeout_ms=500")
     edit(program, "archive.py", "yield self.consumer.commit_offsets()", "import threading")
     edit(program, "archive.py", "self.insert, orders", "threading.Event().wait")
     edit(program, "serve.py", "sleep(5)", "sleep(1)")
@@ -260,7 +261,7 @@ def test_readme_of_the_shop_links_each_file():
 
 
 @on_loop(90)
-def test_rejected_order_is_billed_once_after_a_fix(program, kiel_cluster, kiel_zookeeper, logbook):
+def test_rejected_order_is_billed_once_after_a_fix(kiel_cluster, kiel_zookeeper, logbook):
     for topic in "orders", "invoices":
         kiel_cluster.create_topic(topic, partitions=1)
     kiel_cluster.produce_many("orders", [{"id": "1", "item": "coffee"}, {"id": "2"}])
@@ -269,9 +270,11 @@ def test_rejected_order_is_billed_once_after_a_fix(program, kiel_cluster, kiel_z
     loops = yield shop.start()
     yield kiel_cluster.caught_up("billing", "orders")
     yield [client.close() for client in shop.clients] + loops
-    servers = ["--brokers", kiel_cluster.brokers[0], "--zookeeper", kiel_zookeeper.hosts[0]]
-    for _ in range(2):
-        process.run([sys.executable, "replay.py", "billing", *servers], cwd=program.directory)
+    shop = shop_example.load()(kiel_cluster.brokers, kiel_zookeeper.hosts, ":memory:")
+    loops = yield shop.start()
+    yield replay(kiel_cluster.brokers, "dlq.billing.orders")
+    yield kiel_cluster.caught_up("billing", "retry.billing.orders.0s")
+    yield [client.close() for client in shop.clients] + loops
     assert [each["item"] for each in kiel_cluster.values("invoices")] == ["coffee"]
-    assert kiel_cluster.values("dlq.billing-replay.dlq.billing.orders") == [{"id": "2"}]
+    assert kiel_cluster.values("dlq.billing.orders")[2:] == [{"id": "2"}]
     logbook.expect("sent to the dead-letter topic")

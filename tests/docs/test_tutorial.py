@@ -11,5 +11,4 @@ pytestmark = [pytest.mark.slow, pytest.mark.embedded, pytest.mark.timeout(900)]
 
 def test_every_step_of_the_tutorial_runs(tmp_path):
     log = follow_page("docs/tutorial.rst", tmp_path)
-    # Order 3 is billed by replay.py, whose output the page shows.
-    assert sorted(re.findall(r"charged \d+ for order (\d+)", log)) == ["1", "2"]
+    assert sorted(re.findall(r"charged \d+ for order (\d+)", log)) == ["1", "2", "3"]
