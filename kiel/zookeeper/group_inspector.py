@@ -7,12 +7,17 @@ from typing import Any, NamedTuple
 
 from kazoo.client import KazooState
 from kazoo.exceptions import (
+    AuthFailedError,
+    ConnectionClosedError,
+    ConnectionLoss,
     KazooException,
     NoAuthError,
     NodeExistsError,
     NoNodeError,
     NotEmptyError,
+    OperationTimeoutError,
     SessionClosedRequireSaslError,
+    SessionExpiredError,
 )
 from tornado import gen
 lazy from tornado.concurrent import Future
@@ -21,7 +26,7 @@ from kiel.exc import ClosedError, ConfigurationError, KielError, ZooKeeperError
 from kiel.runtime import clock, futures
 from kiel.zookeeper import shares
 from kiel.zookeeper.bridge import Bridge
-from kiel.zookeeper.group_pause import PAUSED
+from kiel.zookeeper.group_pause import PAUSED, PAUSING
 from kiel.zookeeper.party import read_json
 from kiel.zookeeper.secure_defaults import kazoo_options
 from kiel.zookeeper.validation import check_hosts, check_interpreter, check_name, invalid_options
@@ -31,17 +36,31 @@ SESSION_SECONDS = 10.0
 # How often to check for a refused connection while connecting.
 POLL_SECONDS = 0.1
 
+_RETRIABLE = ConnectionClosedError, ConnectionLoss, OperationTimeoutError, SessionExpiredError, gen.TimeoutError
+
+_AUTH_FAILED = "ZooKeeper at %s: authentication failed; check auth_data in zk_options"
+
+
+class Unavailable(ZooKeeperError):
+    """ZooKeeper has not responded, for example because it is restarting. A write may have been applied."""
+
 
 class AccessDenied(ZooKeeperError):
     """ZooKeeper denies a request with these credentials. Other groups may still be readable."""
 
 
 class GroupState(NamedTuple):
-    """``members`` is {name: {topic: [owned partitions]}}. ``confirmed`` are those that have seen the current pause."""
+    """``members`` is {name: {topic: [owned partitions]}}. ``confirmed`` are those that have confirmed the pause.
+
+    ``pausing`` is {name: what it is waiting for} for the members that have seen the pause, but not confirmed it yet.
+    ``is_locked`` is whether a client holds or wants the PauseLock.
+    """
 
     members: dict[str, dict[str, list[int]]]
     is_paused: bool
     confirmed: frozenset[str]
+    pausing: Mapping[str, str] = frozendict()
+    is_locked: bool = False
 
     @property
     def active(self) -> list[str]:
@@ -115,12 +134,18 @@ class GroupInspector:
         """Return the GroupState. The owners are read last, because a member claims nothing after its confirmation."""
         pause, names = yield _all([self._stat(group, PAUSED), self.member_names(group)])
         confirmed = []
+        pausing = {}
         if pause is not None:
             texts = yield _all([self._text("%s/%s/members/%s" % (self._root, group, name)) for name in names])
-            pause_ids = [read_json(text.encode()).get(PAUSED) for text in texts]
-            confirmed = [name for name, pause_id in zip(names, pause_ids) if pause_id == pause.czxid]
+            for name, text in zip(names, texts):
+                fields = read_json(text.encode())
+                if fields.get(PAUSED) == pause.czxid:
+                    confirmed.append(name)
+                elif PAUSING in fields:
+                    pausing[name] = str(fields[PAUSING])
         members = yield self._owned_by(group, names)
-        return GroupState(members, pause is not None, frozenset(confirmed))
+        is_locked = pause is not None and pause.numChildren > 0
+        return GroupState(members, pause is not None, frozenset(confirmed), pausing, is_locked)
 
     @futures.public_coroutine
     def members(self, group: str) -> Any:
@@ -200,8 +225,11 @@ class GroupInspector:
             if isinstance(error, (NoAuthError, SessionClosedRequireSaslError)):
                 text = "ZooKeeper at %s: access to %s is denied; check auth_data in zk_options"
                 raise AccessDenied(text % (self._hosts, path))
+            if isinstance(error, AuthFailedError):
+                raise ZooKeeperError(_AUTH_FAILED % self._hosts)
+            kind = Unavailable if isinstance(error, _RETRIABLE) else ZooKeeperError
             verb = method if method in ("create", "delete", "set") else "read"
-            raise ZooKeeperError("ZooKeeper at %s: could not %s %s: %r" % (self._hosts, verb, path, error))
+            raise kind("ZooKeeper at %s: could not %s %s: %r" % (self._hosts, verb, path, error))
         return result
 
     @gen.coroutine
@@ -216,11 +244,11 @@ class GroupInspector:
             if self._bridge.is_nobody_there:
                 reason = "connection refused; check zk_hosts and that ZooKeeper is running"
             elif self._bridge.was_refused:
-                reason = "authentication failed; check auth_data in zk_options"
+                raise ZooKeeperError(_AUTH_FAILED % self._hosts)
             elif clock.now() >= deadline:
                 reason = "no response within %d ms%s" % (1000 * self._seconds, self._bridge.connection_error_suffix)
             if reason is not None:
-                raise ZooKeeperError("ZooKeeper at %s: %s" % (self._hosts, reason))
+                raise Unavailable("ZooKeeper at %s: %s" % (self._hosts, reason))
             yield self._state_change.wait(POLL_SECONDS)
             self._check_running()
 
