@@ -33,6 +33,7 @@ class ReplayReader(RetryTopicReader):
         self._member: BaseConsumer[Any, Any] = member
         self._source = self._replay_source = ReplaySource(self._assignment, group, topic)
         self._assignment.on_acknowledged.append(group.offsets.acknowledge)
+        self._assignment.running_work = group.assignment.running_work
         holds = self._fetcher.holds
         holds.skip_requests = SkipRequests(group.name, self, self._tasks, self._assignment, is_owner)
         holds.dead_letters.own_group = group.name

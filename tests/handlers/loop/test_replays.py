@@ -204,6 +204,36 @@ async def test_revocation_waits_for_the_replayed_call(service):
     assert service.calls == ["bad1", "bad2"]
 
 
+@pytest.mark.parametrize("is_abandoned", [False, True])
+@async_test
+async def test_group_pause_waits_for_the_replayed_call(service, logbook, is_abandoned):
+    """kiel cannot cancel the Future that the handler returns."""
+    work = asyncio.get_running_loop().create_future()
+
+    def handle(record):
+        service.calls.append(record.value)
+        return work
+
+    await service.start(rebalance_drain_ms=100)
+    service.loop.cancel()
+    service.start_loop(handle)
+    await service.fix()
+    await until(lambda: service.calls)
+    if is_abandoned:
+        service.loop.cancel()
+        service.start_loop(lambda record: None)
+    async with kiel.Admin(service.cluster.brokers) as admin:
+        pausing = asyncio.ensure_future(admin.pause_group(GROUP))
+        await until(lambda: any("the pause has waited" in each for each in logbook.lines()), 60)
+        assert not pausing.done()
+        work.set_result(None)
+        await pausing
+    await service.stop()
+    assert service.calls == ["bad1"]
+    logbook.expect("the pause has waited")
+    logbook.expect("group g is paused")
+
+
 @pytest.mark.parametrize("autocommit", [True, False])
 @async_test
 async def test_next_loop_repeats_no_finished_replay(service, autocommit):
