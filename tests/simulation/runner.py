@@ -9,6 +9,7 @@ import random
 import sys
 import traceback
 
+from kiel import KielError
 from tests.simulation import checks, faults
 from tests.simulation.determinism import deterministic
 from tests.simulation.history import History
@@ -27,6 +28,11 @@ LOGGERS = ("kiel", "tornado", "asyncio")
 PROCESS_LOGGER = "kiel.handlers.process.base_runner"
 
 
+def _is_failed_dead_letter(error):
+    """A loop logs a write that an outage has failed like a failure of its handler."""
+    return "writing its dead letter failed" in str(error) and isinstance(error.__cause__, KielError)
+
+
 class HistoryHandler(logging.Handler):
     """Adds kiel's log lines to the history. A logged exception, or a line from Tornado or asyncio, is a violation."""
 
@@ -38,6 +44,8 @@ class HistoryHandler(logging.Handler):
         has_traceback = record.exc_info and not isinstance(record.exc_info[1], InjectedFailure)
         if record.name == PROCESS_LOGGER and "the handler failed for" in record.getMessage():
             # The traceback is that of the workload's handler.
+            has_traceback = False
+        if has_traceback and _is_failed_dead_letter(record.exc_info[1]):
             has_traceback = False
         if has_traceback or not record.name.startswith("kiel"):
             self._history.violate("exception logged", self.format(record))
