@@ -14,10 +14,9 @@ from typing import Any, NamedTuple
 from kiel.clients.internal import internal_api
 from kiel.consuming.fetching.deserializer_holds import SLOW_SECONDS
 from kiel.consuming.fetching.partition_hold import PartitionHold
-from kiel.exc import KielError
 from kiel.handlers.failures.callback_results import error_of
 from kiel.handlers.failures.events import summarize
-from kiel.handlers.loop.failures import Failures, describe, log
+from kiel.handlers.loop.failures import Failures, UnfinishedRejectionError, describe, log
 from kiel.runtime import clock, futures
 from kiel.runtime.log_once import INTERVAL_SECONDS, LogOnce
 lazy from kiel.clients.consumer import BaseConsumer
@@ -142,7 +141,8 @@ class DeadLetterWrites:
         batch.first_unwritten = None
         failure = error_of(first.task)
         assert failure is not None
-        raise KielError(FAILED % (summarize(first.error), "writing its dead letter", summarize(failure))) from failure
+        text = FAILED % (summarize(first.error), "writing its dead letter", summarize(failure))
+        raise UnfinishedRejectionError(text) from failure
 
     async def _wait_in_place(self, batch: LoopBatch, began: float) -> None:
         """Keep the whole loop waiting if the batch cannot be given back. Such a batch has only one write."""
