@@ -210,5 +210,5 @@ WORKLOADS["replay"] = Workload(
     excluded_faults=tuple(name for name in FAULTS if name not in replays.FAULTS),
     # The members look for a new replay topic every 10 s.
     fault_seconds=(20, 30),
-    spares=("tour",),
+    spares=("tour", "grouped", "process", "produce", "share"),
 )
