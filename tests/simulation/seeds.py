@@ -26,7 +26,15 @@ ONCE_FAILED = """
     71724 97678 20177 400 2100533 2100648
 """
 # Cheap workloads get more seeds, and expensive ones fewer: {workload: the end of its range of seeds}.
-_ENDS = {"table": 850, "transactions": 500, "share": 380, "process": 400, "manual": 850, "manual-transform": 850}
+_ENDS = {
+    "table": 850,
+    "transactions": 500,
+    "share": 380,
+    "process": 400,
+    "manual": 850,
+    "manual-transform": 850,
+    "replay": 1200,
+}
 _DEFAULT_END = 421
 SOAK_SEED_COUNT = 10000
 
