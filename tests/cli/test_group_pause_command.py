@@ -92,7 +92,7 @@ def test_pause_needs_credentials_and_gets_the_acl_of_the_group(kiel_cluster, kie
             return kiel_cli(kiel_cluster, "groups", action, "billing", "--zookeeper", zookeeper.address + chroot)
 
         status, _, err = run("pause")
-        assert status == 1 and "is denied; check KIEL_ZOOKEEPER_AUTH" in err
+        assert status == 1 and "has not paused" in err and "check KIEL_ZOOKEEPER_AUTH" in err
         monkeypatch.setenv("KIEL_ZOOKEEPER_AUTH", "operator:" + PASSWORD)
         assert run("pause")[0] == 0
         assert client.get_acls(chroot + ROOT + "/paused")[0] == acl
@@ -124,7 +124,7 @@ def running_member(cluster):
     thread.start()
 
     async def start():
-        member = kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"])
+        member = kiel.ManagedConsumer(cluster.brokers, "billing", ["orders"], autocommit=False)
         await member.connect()
         await member.wait_until_ready()
         return member
@@ -176,6 +176,8 @@ def test_lag_of_several_groups_shows_which_is_paused(kiel_cluster, kiel_cli, man
 
 
 def test_lag_names_the_topics_that_it_may_not_describe(kiel_cluster, managed, logbook):
+    # Kafka would omit the topic's offsets.
+    assert managed("delete-offsets billing orders --yes")[0] == 0
     with running_member(kiel_cluster):
         kiel_cluster.topic_error("orders", "TOPIC_AUTHORIZATION_FAILED")
         status, _, err = managed("lag billing")

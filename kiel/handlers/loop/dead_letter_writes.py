@@ -115,7 +115,7 @@ class DeadLetterWrites:
         self._end += 1
 
     async def wait(self, batch: LoopBatch) -> None:
-        """Return once the dead letters are stored. Raises SlowWriteError, or KielError if a write has failed."""
+        """Return once the dead letters are stored. Raises SlowWriteError, or the error of a failed write."""
         tasks = [each.task for each in self.unfinished]
         began = clock.now()
         is_late = any(hold.since + WAIT_SECONDS <= began for hold in self._holds)
