@@ -30,13 +30,17 @@ def _has_failed(write: asyncio.Future[None]) -> bool:
 
 
 class DeadLetterAccess:
-    """The consumer sets ``new_writer``, which takes the group. ``own_group`` is that of a BaseConsumer subclass."""
+    """The consumer sets ``new_writer``, which takes the group and a name template or None.
 
-    new_writer: Callable[[str], Writer]
+    ``own_group`` is that of a BaseConsumer subclass. ``templates`` is {topic: the `dead_letter_topic` of its loop}.
+    """
+
+    new_writer: Callable[[str, str | None], Writer]
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._writer: Writer | None = None
+        self._writers: dict[str | None, Writer] = {}  # by template
+        self.templates: dict[str, str | None] = {}
         self._kept: dict[TP, dict[int, tuple[Record, asyncio.Future[None]]]] = {}  # by offset
         self.own_group: str | None = None
         self.written: collections.Counter[str] = collections.Counter()  # by the topic of the failed record
@@ -65,10 +69,11 @@ class DeadLetterAccess:
         if tp in self._kept:
             # The cause of the other failures may have ended, and each would otherwise cost its record a backoff.
             self._kept[tp] = {offset: each for offset, each in self._kept[tp].items() if not _has_failed(each[1])}
-        if self._writer is None:
+        template = self.templates.get(record.topic)
+        if template not in self._writers:
             assert self.group is not None
-            self._writer = self.new_writer(self.group)
-        write = self._writer.write(record, error, attempts)
+            self._writers[template] = self.new_writer(self.group, template)
+        write = self._writers[template].write(record, error, attempts)
         write.add_done_callback(lambda done: self._count(record.topic, done))
         return write
 
