@@ -1,4 +1,4 @@
-"""A producer's requests obey the invariants in DESIGN.md, "Producers".
+"""A producer's requests obey the invariants in kiel/producing/README.md.
 
 Most breaches of these lose a record only together with a rare fault, but every breach shows on the network.
 """

@@ -1,4 +1,4 @@
-"""Share session requests follow the rules under "Share groups" in DESIGN.md."""
+"""Share session requests follow the invariants in kiel/share/README.md."""
 
 import collections
 
