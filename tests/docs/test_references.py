@@ -1,4 +1,4 @@
-"""The manual's quotations and the README's links refer to things that exist."""
+"""The quotations, links and paths in the documentation and the source's comments refer to things that exist."""
 
 import pathlib
 import re
@@ -10,6 +10,14 @@ from tests.docs import blocks
 pytestmark = pytest.mark.slow
 
 ROOT = pathlib.Path(blocks.ROOT)
+PACKAGE_READMES = sorted((ROOT / "kiel").rglob("README.md"))
+CONTRIBUTOR_PAGES = [ROOT / "DESIGN.md", ROOT / "CONTRIBUTING.md", *PACKAGE_READMES]
+
+# A file's name with any of its folders, or a folder in backticks
+PATH = re.compile(r"(?<![\w*/.-])[\w.][\w./-]*\.(?:py|pyi|pyx|rst|md)\b(?!\.\w)|(?<=`)\w[\w/]*/(?=`)")
+LINK = re.compile(r"\]\((?!https:)([^)#]*)#?([^)]*)\)")
+# An example of an application's file, and the output of a release build
+OTHER_PATHS = {"shop.py", "dist"}
 
 
 def package_source() -> str:
@@ -42,3 +50,58 @@ def test_pages_that_the_source_and_changelog_name_exist():
 def test_front_page_lists_at_most_45_pages():
     contents = blocks.page("docs/index.rst").partition(".. toctree::")[2]
     assert 0 < len(re.findall(r"(?m)^   \w", contents)) <= 45
+
+
+@pytest.fixture(scope="module")
+def known_paths() -> set[str]:
+    """Every way to name a file or folder. Comments omit leading folders, so each ending of a path counts."""
+    paths = list(ROOT.iterdir())
+    for folder in ".ci", "benchmarks", "docs", "examples", "kiel", "tests":
+        paths += (ROOT / folder).rglob("*")
+    known = set()
+    for path in paths:
+        parts = path.relative_to(ROOT).parts
+        known.update("/".join(parts[start:]) for start in range(len(parts)))
+    return known | OTHER_PATHS
+
+
+def unknown_paths(text: str, known: set[str]) -> list[str]:
+    return [path for path in PATH.findall(LINK.sub("]", text)) if path.rstrip("/") not in known]
+
+
+def anchors(page: pathlib.Path) -> set[str]:
+    headings = re.findall(r"(?m)^#+ (.+)", page.read_text(encoding="utf-8"))
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def test_paths_in_the_source_and_the_contributor_pages_exist(known_paths):
+    sources = [path for path in (ROOT / "kiel").rglob("*") if path.suffix in (".py", ".pyi", ".pyx")]
+    missing = []
+    for source in sources + CONTRIBUTOR_PAGES:
+        for path in unknown_paths(source.read_text(encoding="utf-8"), known_paths):
+            missing.append(f"{source.relative_to(ROOT)}: {path}")
+    assert missing == []
+
+
+def test_stale_paths_are_found_in_comments_docstrings_and_markdown(known_paths):
+    text = """
+        # See moved.py. Unlike sender.py, producing/sender.py or docs/api.rst, ``cluster/sender.py`` is wrong.
+        `coordination/skips/` exists, `coordination/gone/` does not, and `*_interface.py` is a pattern.
+    """
+    assert unknown_paths(text, known_paths) == ["moved.py", "cluster/sender.py", "coordination/gone/"]
+
+
+def test_links_in_the_contributor_pages_lead_to_existing_files_and_headings():
+    broken = []
+    for page in CONTRIBUTOR_PAGES:
+        for path, anchor in LINK.findall(page.read_text(encoding="utf-8")):
+            target = page.parent / path if path else page
+            if not target.exists() or (anchor and anchor not in anchors(target)):
+                broken.append(f"{page.relative_to(ROOT)}: {path}#{anchor}")
+    assert broken == []
+
+
+def test_design_page_links_to_every_package_readme():
+    linked = {ROOT / path for path, _ in LINK.findall(blocks.page("DESIGN.md"))}
+    assert PACKAGE_READMES
+    assert [readme for readme in PACKAGE_READMES if readme not in linked] == []
