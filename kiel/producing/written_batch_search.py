@@ -83,7 +83,7 @@ def _read_records(batch: ProducerBatch, response: FetchResponse) -> Span | None:
     return partitions[0].records if partitions else None
 
 
-def _scan(batch: ProducerBatch, span: Span | None) -> Iterator[records.ProducerBatch]:
+def _scan(batch: ProducerBatch, span: Span | None) -> Iterator[records.Batch]:
     """Yield the stored batches, up to and including the one that matches."""
     for stored in records.batches(span):
         yield stored
@@ -91,5 +91,5 @@ def _scan(batch: ProducerBatch, span: Span | None) -> Iterator[records.ProducerB
             return
 
 
-def _matches(batch: ProducerBatch, stored: records.ProducerBatch) -> bool:
+def _matches(batch: ProducerBatch, stored: records.Batch) -> bool:
     return (stored.producer_id, stored.producer_epoch) == batch.identity and stored.base_sequence == batch.sequence
