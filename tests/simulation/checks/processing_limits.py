@@ -73,7 +73,7 @@ def records_get_their_attempts(history):
     """Without faults, a record leaves its topic after exactly ``max_attempts`` failures, and waits for its delay.
 
     Manual: "If a batch fails, kiel retries it in halves until a bad record is alone".
-    Manual: "A clock that is ahead can shorten it".
+    Manual: "A wall clock that is ahead can shorten a delay".
     """
     first_moves = {each.record_id: each for each in reversed(history.routings)}
     for job_id, routing in first_moves.items():

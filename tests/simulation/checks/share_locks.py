@@ -37,7 +37,7 @@ def was_frozen(history, worker, start, end):
 def _was_absent(delivery, until):
     """Whether the worker exceeded max_poll_interval_ms while it had the delivery.
 
-    Manual: "After max_poll_interval_ms without a call, it releases the records".
+    Manual: "After max_poll_interval_ms without a call, kiel releases the batch".
     """
     worker = delivery.worker
     starts = [each.start for each in worker.calls[1:]] + [NEVER]
