@@ -1,4 +1,6 @@
-"""Under ``-X lazy_imports=all``, a module runs only when it is first used, so none may rely on another's import.
+"""kiel loads each part at its first use, but never during a client's traffic.
+
+Under ``-X lazy_imports=all``, every module runs only when it is first used, so none may rely on another's import.
 
 Each program has its own process, and uses one part of kiel.
 """
@@ -16,8 +18,8 @@ from tests.docs import blocks
 HEADER = "import asyncio, sys\nimport kiel\nBROKERS = sys.argv[1]\n"
 
 
-def python(*arguments: str) -> str:
-    command = [sys.executable, "-X", "lazy_imports=all", *arguments]
+def python(*arguments: str, mode: str = "all") -> str:
+    command = [sys.executable, "-X", f"lazy_imports={mode}", *arguments]
     done = subprocess.run(command, cwd=blocks.ROOT, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0 and "Traceback" not in done.stderr, done.stderr
     return done.stdout.strip()
@@ -169,3 +171,230 @@ def test_command_consumes(kiel_cluster: EmbeddedCluster) -> None:
 
 def test_blocking_producer_loads_the_dns_codec_before_its_threads_start() -> None:
     assert run('kiel.BlockingProducer(BROKERS); print("encodings.idna" in sys.modules)') == "True"
+
+
+def run_normally(source: str, *arguments: str) -> str:
+    return python("-c", textwrap.dedent(source), *arguments, mode="normal")
+
+
+def loaded_by(source: str, *arguments: str) -> set[str]:
+    return set(run_normally(f"import sys, kiel; {source}; print(*sys.modules)", *arguments).split())
+
+
+def test_import_loads_no_client_and_no_event_loop() -> None:
+    loaded = {name for name in loaded_by("dir(kiel)") if name.startswith(("kiel", "tornado", "asyncio"))}
+    assert loaded == {"kiel", "kiel.exc", "kiel.runtime", "kiel.runtime.import_hooks"}
+
+
+@pytest.mark.parametrize(
+    "client, unused",
+    [
+        ("Producer", {"kiel.clients.consumer", "kiel.clients.admin", "kazoo"}),
+        ("SingleConsumer", {"kiel.clients.producer", "kiel.clients.group", "kiel.clients.admin", "kazoo"}),
+        ("ManagedConsumer", {"kiel.clients.admin", "kazoo"}),
+    ],
+)
+def test_client_does_not_load_unrelated_ones(client: str, unused: set[str]) -> None:
+    assert loaded_by(f"kiel.{client}") & unused == set()
+
+
+@pytest.mark.parametrize("client", ["ManagedConsumer", "GroupedConsumer", "ShareConsumer"])
+def test_group_member_loads_the_producer_of_its_dead_letters(client: str) -> None:
+    assert "kiel.clients.producer" in loaded_by(f"kiel.{client}")
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "clients.client.Client",
+        "clients.consumer.BaseConsumer",
+        "clients.single.SingleConsumer",
+        "constants.ERROR_CODES",
+        "exc.Reject",
+        "groups.Subscription",
+        "protocol.errors.retriable",
+        "protocol.records.implementation",
+        "sasl.Scram",
+        "tracing.extract",
+    ],
+)
+def test_documented_submodule_needs_no_import_statement(path: str) -> None:
+    assert run_normally(f"import kiel; print(kiel.{path} is not None)") == "True"
+
+
+def test_exit_function_that_predates_the_first_client_can_produce(kiel_cluster: EmbeddedCluster) -> None:
+    kiel_cluster.create_topic("orders")
+    source = """
+        import atexit, sys
+        import kiel
+
+        atexit.register(lambda: producer.produce("orders", 1))
+        producer = kiel.BlockingProducer(sys.argv[1], linger_ms=100000)
+    """
+    run_normally(source, ",".join(kiel_cluster.brokers))
+    assert kiel_cluster.values("orders") == [1]
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "atexit.register(produce)",
+        'child = multiprocessing.get_context("fork").Process(target=produce); child.start(); child.join()',
+    ],
+    ids=["exit function", "forked child"],
+)
+def test_first_client_is_flushed_at_exit(kiel_cluster: EmbeddedCluster, source: str) -> None:
+    kiel_cluster.create_topic("orders")
+    program = f"""
+        import atexit, multiprocessing, sys
+        import kiel
+
+        def produce():
+            kiel.BlockingProducer(sys.argv[1], linger_ms=100000).produce("orders", 1)
+
+        {source}
+    """
+    run_normally(program, ",".join(kiel_cluster.brokers))
+    assert kiel_cluster.values("orders") == [1]
+
+
+# Python loads these for the first traceback, and for the sort order of the assignors.
+LOADED_BY_PYTHON = {"_colorize", "encodings.utf_16_be"}
+
+TRAFFIC_HEADER = """
+import asyncio, sys
+import kiel
+BROKERS, ZK_HOSTS = sys.argv[1:]
+received = []
+
+def start_counting():
+    global loaded
+    loaded = set(sys.modules)
+
+def restart_brokers():
+    print("restart", flush=True)
+    input()
+
+async def until(condition):
+    while not condition():
+        await asyncio.sleep(0.01)
+"""
+
+
+def imports_during(source: str, cluster: EmbeddedCluster, zookeeper: EmbeddedZooKeeper) -> list[str]:
+    """Run the `main` of `source`, and return the modules that it loads after ``start_counting()``.
+
+    ``restart_brokers()`` closes all connections, and adds the record "last" to each partition of "orders".
+    """
+    program = TRAFFIC_HEADER + textwrap.dedent(source)
+    program += "\nasyncio.run(asyncio.wait_for(main(), 100))\nprint(*sorted(set(sys.modules) - loaded))"
+    addresses = ",".join(cluster.brokers), ",".join(zookeeper.hosts)
+    command = [sys.executable, "-X", "lazy_imports=normal", "-c", program, *addresses]
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, cwd=blocks.ROOT, stdin=pipe, stdout=pipe, text=True) as process:
+        assert process.stdout.readline() == "restart\n"
+        cluster.broker_down()
+        cluster.broker_up()
+        for partition in range(2):
+            cluster.produce("orders", "last", partition=partition)
+        output, _ = process.communicate("\n")
+    assert process.returncode == 0
+    return sorted(set(output.split()) - LOADED_BY_PYTHON)
+
+
+@pytest.mark.parametrize("transactional_id", [None, "billing"])
+def test_producer_imports_nothing_after_connect(kiel_cluster, kiel_zookeeper, transactional_id) -> None:
+    kiel_cluster.create_topic("orders", 2)
+    kiel_cluster.push_errors("produce", ["NOT_LEADER_OR_FOLLOWER"])
+    source = f"""
+        import contextlib
+
+        async def main():
+            async with kiel.Producer(BROKERS, transactional_id={transactional_id!r}) as producer:
+                start_counting()
+                for step in (restart_brokers, producer.metrics):
+                    async with producer.transaction() if {transactional_id!r} else contextlib.nullcontext():
+                        await producer.produce("orders", 1, key="a", headers=dict(source=b"web"))
+                    step()
+    """
+    assert imports_during(source, kiel_cluster, kiel_zookeeper) == []
+    assert kiel_cluster.values("orders").count(1) == 2
+
+
+MANAGED = 'kiel.ManagedConsumer(BROKERS, "billing", ["orders"], heartbeat_interval_ms=100)'
+CONSUMERS = {
+    "SingleConsumer": 'kiel.SingleConsumer(BROKERS, auto_offset_reset="earliest")',
+    "ManagedConsumer": MANAGED,
+    "KIP-848": 'kiel.ManagedConsumer(BROKERS, "billing", ["orders"], group_protocol="consumer")',
+    "GroupedConsumer": 'kiel.GroupedConsumer(BROKERS, "billing", ZK_HOSTS, topics=["orders"])',
+    "ShareConsumer": 'kiel.ShareConsumer(BROKERS, "billing", ["orders"])',
+}
+
+
+@pytest.mark.parametrize("kind", CONSUMERS)
+def test_consumer_imports_nothing_after_connect(kiel_cluster, kiel_zookeeper, kind) -> None:
+    kiel_cluster.create_topic("orders", 2)
+    kiel_cluster.produce("orders", "first", partition=0)
+    kiel_cluster.push_errors("fetch", ["NOT_LEADER_OR_FOLLOWER"])
+    if kind == "ShareConsumer":
+        source = """
+            async def main():
+                async with kiel.Admin(BROKERS) as admin:
+                    await admin.alter_configs("group", {"billing": {"share.auto.offset.reset": "earliest"}})
+
+            asyncio.run(main())
+        """
+        run(source, kiel_cluster)
+    source = f"""
+        async def read(consumer):
+            while not consumer.closing:
+                received.extend(record.value for record in await consumer.consume_records("orders"))
+
+        async def main():
+            first, second = {CONSUMERS[kind]}, {CONSUMERS[kind]}
+            await first.connect()
+            start_counting()
+            readers = [asyncio.create_task(read(first))]
+            await until(lambda: "first" in received)
+            await second.connect()
+            readers.append(asyncio.create_task(read(second)))
+            if {kind not in ("SingleConsumer", "ShareConsumer")}:
+                await until(lambda: first.allocation.get("orders") and second.allocation.get("orders"))
+            restart_brokers()
+            await until(lambda: received.count("last") >= 2)
+            first.metrics()
+            await asyncio.gather(first.close(), second.close())
+            for outcome in await asyncio.gather(*readers, return_exceptions=True):
+                assert outcome is None or isinstance(outcome, kiel.ClosedError), outcome
+    """
+    assert imports_during(source, kiel_cluster, kiel_zookeeper) == []
+
+
+@pytest.mark.parametrize(
+    "work",
+    ['kiel.consume_until_closed(consumer, "orders", handle, records=True)', "consumer.process(handle, backoff_ms=1)"],
+    ids=["consume_until_closed", "process"],
+)
+def test_failing_handler_imports_nothing_after_the_start(kiel_cluster, kiel_zookeeper, work) -> None:
+    kiel_cluster.create_topic("orders", 2)
+    for value in ("failing", "rejected", "first"):
+        kiel_cluster.produce("orders", value, "key", partition=0)
+    source = f"""
+        def handle(record):
+            received.append(record.value)
+            if received == ["failing"]:
+                raise ValueError("the first attempt fails")
+            if record.value == "rejected":
+                raise kiel.Reject("invalid")
+
+        async def main():
+            async with {MANAGED} as consumer:
+                work = {work}
+                start_counting()
+                await until(lambda: "first" in received)
+                restart_brokers()
+                await until(lambda: received.count("last") >= 2)
+            await work
+    """
+    assert imports_during(source, kiel_cluster, kiel_zookeeper) == []
+    assert "rejected" in kiel_cluster.values("dlq.billing.orders")

@@ -4,3 +4,5 @@
 of error codes, :mod:`~kiel.protocol.records` reads and writes batches of records, and there is a module for
 each API.
 """
+
+lazy from kiel.protocol import errors, records  # noqa: F401

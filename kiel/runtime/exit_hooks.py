@@ -12,7 +12,6 @@ is imported lazily, they run after all ``atexit`` functions, including ``logging
 """
 
 import asyncio
-import atexit
 import contextlib
 import functools
 import os
@@ -28,17 +27,10 @@ from tornado import gen
 lazy from tornado import autoreload
 lazy from tornado.concurrent import Future
 
-from kiel.runtime import clock, escaping, futures, private_loop
+from kiel.runtime import clock, escaping, futures, import_hooks, private_loop
 from kiel.runtime.log_once import LogOnce
 lazy from kiel.producing.exit_flush import ExitFlush
 lazy from kiel.runtime.loop_affinity import LoopAffinity
-
-# shut_down() needs this module, and an exit function cannot import it.
-try:
-    import concurrent.futures.thread  # noqa: F401
-except RuntimeError:
-    # Python is already exiting. The clients themselves work without it.
-    pass
 
 log = escaping.logger(__name__)
 _log_once = LogOnce(log)
@@ -57,7 +49,7 @@ UNFINISHED_CLOSE = (
 _registered: MutableSet[ExitHooks] = weakref.WeakSet()
 _has_reload_hook = False
 # The process that is known to call `_at_exit`
-_watched_process_id = os.getpid()
+_watched_process_id = import_hooks.IMPORTING_PROCESS_ID
 # BlockingProducer's modules load at its first use. Their own exit function would run before the application's.
 close_blocking_producers: Callable[[], None] | None = None
 
@@ -108,6 +100,7 @@ class ExitHooks:
 def watch_process() -> None:
     """Make sure that this process calls the exit hooks. Call it before a client starts any work."""
     global _watched_process_id
+    import_hooks.end_clients = _at_exit
     # Another thread may be importing the package, which defines this name last.
     parent_process = getattr(sys.modules.get("multiprocessing"), "parent_process", None)
     if _watched_process_id != os.getpid() and parent_process is not None and parent_process() is not None:
@@ -190,21 +183,6 @@ def _end_clients() -> None:
         for each in hooks:
             each.at_exit()
         _leave_groups()
-
-
-class _AfterExitFunctions:
-    """Calls `_at_exit` when atexit releases its arguments, which it does after the last exit function."""
-
-    def __del__(self) -> None:
-        _at_exit()
-
-
-if sys.get_lazy_imports() == "all" or "kiel" in sys.lazy_modules:
-    # The application may have registered exit functions between its import statement and now, and they must run first.
-    atexit.register(id, _AfterExitFunctions())
-else:
-    # This runs before logging's own exit function, which closes the handlers.
-    atexit.register(_at_exit)
 
 
 # The default is bound now, because a lazy import cannot resolve while Python finalizes the client.

@@ -11,13 +11,7 @@ from tornado import ioloop
 from tornado.concurrent import Future
 
 from kiel.runtime import futures
-
-# This process and its parent
-process_ids = [os.getpid(), os.getppid()]
-
-
-def _note_fork() -> None:
-    process_ids[:] = os.getpid(), process_ids[0]
+from kiel.runtime.import_hooks import process_ids as process_ids
 
 
 def original_parent_id() -> int:
@@ -38,10 +32,6 @@ def name_in_this_process(name: str, creator_pid: int) -> str:
 def process_id() -> int:
     """Like ``os.getpid()``, without the system call."""
     return process_ids[0]
-
-
-if hasattr(os, "register_at_fork"):  # not on Windows
-    os.register_at_fork(after_in_child=_note_fork)
 
 
 def running() -> asyncio.AbstractEventLoop | None:

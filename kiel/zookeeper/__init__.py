@@ -18,8 +18,8 @@ A group has these znodes under ``/kiel/groups/GROUP``:
 After a fork, ``connect()`` puts the child's process id in ``name``, so each child is a separate member. A member warns
 if another with an overlapping subscription publishes a different cluster id, and keeps its assignment.
 """
-from kiel.zookeeper.allocator import PartitionAllocator
-from kiel.zookeeper.consistent_hash_allocator import steady_allocator
-from kiel.zookeeper.shares import naive_allocator
+lazy from kiel.zookeeper.allocator import PartitionAllocator
+lazy from kiel.zookeeper.consistent_hash_allocator import steady_allocator
+lazy from kiel.zookeeper.shares import naive_allocator
 
 __all__ = ["PartitionAllocator", "naive_allocator", "steady_allocator"]

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.skipif(os.name == "nt", reason="Windows delivers no SIG
 
 # The producer's close() blocks the event loop during the shutdown. Only the scenario moves kiel's clock.
 APPLICATION = """
-import ctypes, functools, multiprocessing, operator, os, signal, time, kiel
+import ctypes, functools, multiprocessing, operator, os, signal, time, kiel.runtime.clock
 from tornado import ioloop
 
 final_handler = [signal.SIG_DFL]
@@ -151,7 +151,7 @@ def test_later_sigterm_ends_a_process_that_is_blocked_in_c_code(start, scenario,
 
 
 COMMAND = """
-import asyncio, signal, kiel
+import asyncio, signal, kiel.runtime.clock
 from kiel.cli.commands.signals import until_stopped
 
 kiel.runtime.clock.now = lambda: 0.0

@@ -9,8 +9,8 @@ These requests bypass the consumer's response handlers and its member, which bot
 import random
 from typing import Any
 
-from kazoo.exceptions import KazooException, NoAuthError, NoNodeError
 from tornado import gen
+lazy from kazoo.exceptions import KazooException, NoAuthError, NoNodeError
 
 from kiel.coordination.offsets.coordinator_channel import CoordinatorChannel
 from kiel.coordination.offsets.offset_recommit import STEPS
@@ -20,12 +20,12 @@ from kiel.exc import KielError
 from kiel.protocol.offset_fetch import LISTS_ALL, OffsetFetchRequest
 from kiel.runtime import clock, escaping, futures
 from kiel.runtime.log_once import LogOnce
-from kiel.zookeeper.group_pause import PauseLock
 lazy from kiel.connection.connection import Connection
 lazy from kiel.consuming.consumer_interface import Consumer
 lazy from kiel.runtime.background_tasks import BackgroundTasks
 lazy from kiel.type_aliases import TP
 lazy from kiel.zookeeper.allocator import PartitionAllocator
+lazy from kiel.zookeeper.group_pause import PauseLock
 
 log = escaping.logger(__name__)
 

@@ -12,15 +12,16 @@ from typing import Any
 
 from tornado import gen
 
+from kiel.coordination.offsets.paused_offsets import PausedOffsets
 from kiel.coordination.standalone.commit_fence import CommitFence
 from kiel.runtime import clock, escaping, futures
-from kiel.zookeeper import group_pause, membership
+from kiel.zookeeper import membership
 from kiel.zookeeper.transitions import HELD, STARTED
 lazy from kiel.consuming.assignment import Assignment
 lazy from kiel.consuming.consumer_interface import Consumer
-lazy from kiel.coordination.offsets.paused_offsets import PausedOffsets
 lazy from kiel.runtime.background_tasks import BackgroundTasks
 lazy from kiel.type_aliases import TP
+lazy from kiel.zookeeper import group_pause
 lazy from kiel.zookeeper.allocator import PartitionAllocator
 
 log = escaping.logger(__name__)
