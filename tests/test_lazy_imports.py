@@ -12,6 +12,7 @@ import textwrap
 
 import pytest
 
+from kiel import cli
 from kiel.testing import EmbeddedCluster, EmbeddedZooKeeper
 from tests.docs import blocks
 
@@ -220,6 +221,24 @@ def test_group_member_loads_the_producer_of_its_dead_letters(client: str) -> Non
 )
 def test_documented_submodule_needs_no_import_statement(path: str) -> None:
     assert run_normally(f"import kiel; print(kiel.{path} is not None)") == "True"
+
+
+def test_command_loads_no_other_command(kiel_cluster: EmbeddedCluster) -> None:
+    kiel_cluster.create_topic("orders")
+    source = 'import kiel.cli; assert kiel.cli.main(["consume", "orders", "-e", "-b", sys.argv[1]]) == 0'
+    unused = {"kiel.cli.doctor", "kiel.cli.commands.produce", "kiel.clients.admin", "kiel.clients.group", "kazoo"}
+    assert loaded_by(source, ",".join(kiel_cluster.brokers)) & unused == set()
+
+
+def test_each_command_has_the_same_help_when_loaded_alone(capsys: pytest.CaptureFixture[str]) -> None:
+    commands = cli.parser().subcommands
+    assert list(commands) == list(cli.COMMANDS)
+    for name, parser in commands.items():
+        with pytest.raises(SystemExit):
+            cli.main([name, "--help"])
+        alone = capsys.readouterr().out
+        parser.print_help()
+        assert alone == capsys.readouterr().out
 
 
 def test_exit_function_that_predates_the_first_client_can_produce(kiel_cluster: EmbeddedCluster) -> None:

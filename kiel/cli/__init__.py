@@ -3,21 +3,25 @@ import os
 import sys
 
 from kiel import __version__
-from kiel.cli import doctor, error_rewriting, help_examples, help_notes, options
+from kiel.cli import error_rewriting, help_examples, help_notes, options
 from kiel.cli.command_parser import CommandParser
 from kiel.cli.commands import COMMANDS
 from kiel.exc import AuthenticationError, KielError, NoBrokersError
 from kiel.runtime import escaping
-from kiel.zookeeper.validation import MISPLACED_CHROOT, has_misplaced_chroot
+lazy from kiel.zookeeper.validation import MISPLACED_CHROOT, has_misplaced_chroot
 
 
 def parser():
     """Build the parser. In its result, ``run`` is a function that takes that result and returns the exit status."""
+    return _parser_of(COMMANDS)
+
+
+def _parser_of(names):
     root = CommandParser(prog="kiel" if os.path.basename(sys.argv[0]) == "kiel" else "python -m kiel")
     root.add_argument("--version", action="version", version="kiel %s" % __version__)
     commands = root.add_subparsers(metavar="COMMAND", dest="command", required=True)
-    for command in (doctor,) + COMMANDS:
-        command.add_to(commands)
+    for name in names:
+        COMMANDS[name]().add_to(commands)
     help_examples.add_to(root)
     help_notes.add_to(root)
     return root
@@ -25,11 +29,14 @@ def parser():
 
 def main(arguments=None):
     """Run the command that `arguments` (or the process's own) name, and give the exit status."""
-    chosen = parser().parse_args(arguments)
+    arguments = sys.argv[1:] if arguments is None else list(arguments)
+    # Load only the named command. Any other first argument, such as --help, needs them all.
+    root = _parser_of(arguments[:1]) if arguments and arguments[0] in COMMANDS else parser()
+    chosen = root.parse_args(arguments)
     try:
         if hasattr(chosen, "brokers"):
             options.complete(chosen)
-        if has_misplaced_chroot(getattr(chosen, "zookeeper", None) or ""):
+        if getattr(chosen, "zookeeper", None) and has_misplaced_chroot(chosen.zookeeper):
             # Commands do not show the library's warnings while they connect.
             sys.stderr.write("warning: %s\n" % error_rewriting.with_flags(MISPLACED_CHROOT))
         return chosen.run(chosen)

@@ -1,6 +1,10 @@
-"""All commands but the doctor."""
+"""All commands but the doctor, and the table of commands."""
 
-from kiel.cli.commands import (
+from collections.abc import Callable
+from types import ModuleType
+
+lazy from kiel.cli import doctor
+lazy from kiel.cli.commands import (
     acls,
     cluster,
     configs,
@@ -15,4 +19,19 @@ from kiel.cli.commands import (
     users,
 )
 
-COMMANDS = (topics, groups, produce, consume, copy_topic, replay, configs, acls, users, quotas, transactions, cluster)
+# {name: a function that loads and returns the command's module}, in the order of the help text
+COMMANDS: dict[str, Callable[[], ModuleType]] = {
+    "doctor": lambda: doctor,
+    "topics": lambda: topics,
+    "groups": lambda: groups,
+    "produce": lambda: produce,
+    "consume": lambda: consume,
+    "copy": lambda: copy_topic,
+    "replay": lambda: replay,
+    "configs": lambda: configs,
+    "acls": lambda: acls,
+    "users": lambda: users,
+    "quotas": lambda: quotas,
+    "transactions": lambda: transactions,
+    "cluster": lambda: cluster,
+}
