@@ -190,7 +190,7 @@ def test_import_loads_no_client_and_no_event_loop() -> None:
 @pytest.mark.parametrize(
     "client, unused",
     [
-        ("Producer", {"kiel.clients.consumer", "kiel.clients.admin", "kazoo"}),
+        ("Producer", {"kiel.clients.consumer", "kiel.clients.admin", "kiel.sasl.oauth", "kazoo", "tempfile"}),
         ("SingleConsumer", {"kiel.clients.producer", "kiel.clients.group", "kiel.clients.admin", "kazoo"}),
         ("ManagedConsumer", {"kiel.clients.admin", "kazoo"}),
     ],

@@ -8,10 +8,10 @@ import contextlib
 import os
 import re
 import ssl
-import tempfile
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
+lazy import tempfile
 
 from tornado.escape import utf8
 
