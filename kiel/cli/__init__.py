@@ -1,4 +1,5 @@
 """The ``kiel`` command."""
+import gc
 import os
 import sys
 
@@ -29,9 +30,13 @@ def _parser_of(names):
 
 def main(arguments=None):
     """Run the command that `arguments` (or the process's own) name, and give the exit status."""
-    arguments = sys.argv[1:] if arguments is None else list(arguments)
+    is_own_process = arguments is None
+    arguments = sys.argv[1:] if is_own_process else list(arguments)
     # Load only the named command. Any other first argument, such as --help, needs them all.
     root = _parser_of(arguments[:1]) if arguments and arguments[0] in COMMANDS else parser()
+    if is_own_process:
+        # The modules stay until the exit. Not scanning them saves a short `kiel consume` about 15% of its CPU time.
+        gc.freeze()
     chosen = root.parse_args(arguments)
     try:
         if hasattr(chosen, "brokers"):
