@@ -33,10 +33,13 @@ class CommitFence:
 
     @gen.coroutine
     def _may_commit(self, session_id: int | None) -> Any:
-        # After a blocked event loop, the session has usually survived.
-        yield self._link.doubts()
-        session = self._link.session
-        if session.session_id == session_id and session.is_certain(clock.now()):
-            return True
+        """Wait for a confirmation while ZooKeeper is connected: the session survives a blocked event loop."""
+        link = self._link
+        while link.session_id == session_id:
+            if link.session.is_certain(clock.now()):
+                return True
+            if not link.has_session:
+                break
+            yield link.next_change()
         self._warnings.warning(DROPPED, self._group)
         return False

@@ -1,5 +1,7 @@
 """A subclass with its own PartitionAllocator commits nothing once its ZooKeeper session may have ended."""
 
+import asyncio
+
 import pytest
 
 import kiel
@@ -58,3 +60,19 @@ async def test_new_session_does_not_commit_positions_of_the_old_one(member, kiel
         assert await admin.committed("g") == {"t": {0: 1}}
         assert list(await until(lambda: member.consume("t"))) == [1, 2]
     logbook.allow("session")
+
+
+@async_test
+async def test_commit_waits_for_a_late_confirmation_of_a_connected_session(member, kiel_cluster):
+    async with member, kiel.Admin(kiel_cluster.brokers) as admin:
+        await handle_batch(member)
+        link = member.allocator.link
+        # A blocked event loop misses both the session's deadline and that of the first confirmation afterwards.
+        committing = member.commit_offsets("t")
+        while link.session.state != "silent":
+            link.session.tick(link.session.deadline)
+        for _ in range(20):
+            await asyncio.sleep(0)
+        await link.heartbeat.confirm()
+        await committing
+        assert await admin.committed("g") == {"t": {0: 3}}
