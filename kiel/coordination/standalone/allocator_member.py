@@ -8,6 +8,7 @@ partition, because the subclass commits only those that it finds there.
 
 import collections
 from collections.abc import Callable
+from collections.abc import Set as AbstractSet
 from typing import Any
 
 from tornado import gen
@@ -107,10 +108,11 @@ class AllocatorMember:
         """Return what this member must finish before it confirms a pause, or None."""
         return self._running_work() or (group_pause.RELEASING if self._machine.partitions(*HELD) else None)
 
-    def _is_drained(self) -> bool:
+    def _busy(self, draining: frozenset[TP]) -> AbstractSet[TP]:
+        """Return the partitions that must wait. A rarely read topic's batch does not delay the other topics."""
         if self.allocator.is_paused:
-            return self._running_work() is None
-        return not self._unacknowledged(self._machine.partitions("draining"))
+            return frozenset() if self._running_work() is None else draining
+        return self._unacknowledged(draining)
 
     def _apply(self, event: Callable[..., membership.Actions], *details: Any) -> None:
         """Call one of the machine's event methods, and perform its actions.
@@ -120,8 +122,8 @@ class AllocatorMember:
         machine = self._machine
         machine.is_paused = self.allocator.is_paused
         self._actions.extend(event(clock.now(), *details))
-        if machine.is_draining and self._is_drained():
-            self._actions.extend(machine.drained(clock.now()))
+        if draining := machine.partitions("draining"):
+            self._actions.extend(machine.drained(clock.now(), self._busy(draining)))
         while self._actions:
             self._perform(self._actions.popleft())
         if self._consumer.closing:

@@ -81,6 +81,27 @@ async def test_rolling_deploy_repeats_nothing(group, has_loop):
     assert sorted(group.handled) == list(range(20))
 
 
+@async_test
+async def test_unacknowledged_batch_does_not_delay_another_topic(group, monkeypatch):
+    monkeypatch.setattr(allocator_member, "DRAIN_SECONDS", 3600)
+    group.cluster.create_topic("rare", 2)
+    for partition in 0, 1:
+        group.cluster.produce("rare", partition, partition=partition)
+    group.may_finish.set()
+    old = await group.join()
+    assert len(list(await until(lambda: old.consume("rare")))) == 2
+    tasks = [asyncio.ensure_future(group.consume(old))]
+    await until(lambda: len(group.handled) == 10)
+    new = await group.join()
+    tasks.append(asyncio.ensure_future(group.consume(new)))
+    await until(lambda: new.health()["assigned"].get("t"))
+    assert old.allocation["rare"] == [0, 1]
+    old.acknowledge("rare")
+    await until(lambda: len(old.allocation["rare"]) == 1)
+    await kiel.shut_down(old, new, *tasks)
+    assert sorted(group.handled) == list(range(10))
+
+
 @pytest.mark.parametrize("is_acknowledged", [False, True])
 @async_test
 async def test_member_that_makes_no_call_hands_over(group, is_acknowledged, monkeypatch, logbook):
