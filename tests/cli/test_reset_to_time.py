@@ -47,3 +47,15 @@ def test_nothing_changes_if_every_partition_is_behind(reset):
 def test_skipping_must_be_asked_for(reset, line, offset):
     assert "behind" not in reset(line)[1]
     assert committed(reset) == {"0": offset, "1": offset}
+
+
+@pytest.mark.parametrize("age, is_behind", [("4h", False), ("1s", True)])
+def test_offset_of_a_deleted_record_moves_to_the_log_start(reset, kiel_cluster, age, is_behind):
+    kiel_cluster.create_topic("refunds", 1)
+    for _ in range(4):
+        kiel_cluster.produce("refunds", 0, timestamp=int(time.time() * 1000) - HOUR_MS)
+    reset("--offsets refunds:0=1")
+    kiel_cluster.delete_records("refunds", 0, 2)
+    changed, err = reset("--topic refunds --to " + age)
+    assert changed == {"refunds": {"0": 2}}
+    assert ("refunds[0] by 2" in err, "behind" in err) == (is_behind, is_behind)
