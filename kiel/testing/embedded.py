@@ -14,10 +14,10 @@ from kiel.testing import apis, names
 from kiel.testing.apis import committed_offsets, produce, transactions
 from kiel.testing.cluster_helpers import MAX_INT32, ClusterHelpers
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
-from kiel.testing.embedded_broker import EmbeddedBroker, FaultPlan, SeenRequest
+from kiel.testing.embedded_broker import EmbeddedBroker, EmbeddedState, FaultPlan, SeenRequest
 from kiel.testing.server import BrokerTimers
 from kiel.testing.state import broker_configs
-from kiel.testing.state.cluster import DEFAULT_MAX_BYTES, ClusterState
+from kiel.testing.state.cluster import DEFAULT_MAX_BYTES
 from kiel.testing.state.errors import ApiError
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ class MemoryStore(object):
 
     def __init__(self, brokers, rebalance_delay_ms, max_bytes, faults, configs, port):
         # type: (int, int, int, FaultPlan, Dict[str, str], int) -> None
-        self.state = ClusterState(BrokerTimers(), rebalance_delay_ms, max_bytes, configs)
+        self.state = EmbeddedState(BrokerTimers(), rebalance_delay_ms, max_bytes, configs)
         self.state.brokers = [
             EmbeddedBroker(self.state, number + 1, faults, port and port + number) for number in range(brokers)
         ]
