@@ -28,7 +28,15 @@ ONCE_FAILED = """
 # The range of seeds alone has too few of group-pause for each kind of group and way to consume.
 _PAUSES = [457, 520, 529, 1711, 1937, 2352]
 # Cheap workloads get more seeds, and expensive ones fewer: {workload: the end of its range of seeds}.
-_ENDS = {"table": 850, "transactions": 500, "share": 380, "process": 400, "manual": 850, "manual-transform": 850}
+_ENDS = {
+    "table": 850,
+    "transactions": 500,
+    "share": 380,
+    "process": 400,
+    "manual": 850,
+    "manual-transform": 850,
+    "replay": 1200,
+}
 _DEFAULT_END = 421
 SOAK_SEED_COUNT = 10000
 
