@@ -24,14 +24,17 @@ class ReplayReader(RetryTopicReader):
 
     :param topic: the source topic
     :param is_owner: returns whether the member may commit a replay partition now
+    :param on_batch_end: called before a batch is acknowledged or given back
     """
 
-    def __init__(self, group: GroupContext, topic: str, is_owner: Callable[[TP], bool]) -> None:
+    def __init__(
+        self, group: GroupContext, topic: str, is_owner: Callable[[TP], bool], on_batch_end: Callable[[], None]
+    ) -> None:
         member: Any = group.client
         expired = group.assignment.fetcher.read_counts.expired
         super().__init__(expired, lambda: member.closing, **internal_api.client_settings(member))
         self._member: BaseConsumer[Any, Any] = member
-        self._source = self._replay_source = ReplaySource(self._assignment, group, topic)
+        self._source = self._replay_source = ReplaySource(self._assignment, group, topic, on_batch_end)
         self._assignment.on_acknowledged.append(group.offsets.acknowledge)
         self._assignment.running_work = group.assignment.running_work
         holds = self._fetcher.holds
@@ -58,16 +61,22 @@ class ReplaySource(PartitionSource):
     group: GroupContext
     replayed_topic: str
 
-    def __init__(self, assignment: Assignment, group: GroupContext, topic: str) -> None:
+    def __init__(
+        self, assignment: Assignment, group: GroupContext, topic: str, on_batch_end: Callable[[], None]
+    ) -> None:
         super().__init__(assignment)
         self.group = group
         self.replayed_topic = topic
+        self._on_batch_end = on_batch_end
 
     def barrier(self) -> Future[None] | None:
         return self.group.barrier()
 
     def acknowledged(self) -> None:
         self.group.acknowledged()
+
+    def batch_ended(self, topic: str, is_handled: bool) -> None:
+        self._on_batch_end()
 
     def restore(self, record: Record) -> Record | None:
         """Return the raw original of a replayed record, or None if that is for another topic or group."""

@@ -20,7 +20,7 @@ class ReplayedOffsets:
         self._ends: collections.OrderedDict[tuple[int, int], set[int]] = collections.OrderedDict()
 
     def add(self, batch: LoopBatch) -> None:
-        """Remember the Records of a batch that have reached the handler."""
+        """Remember the Records of a batch up to its latest call. A failed or abandoned call's work may commit too."""
         for original, end in _with_ends(batch)[: batch.handled + _size_of_call(batch)]:
             if original is not None:
                 self._ends.setdefault(original, set()).add(end)
@@ -47,8 +47,6 @@ def of_running_call(batch: LoopBatch) -> dict[tuple[int, int], int]:
 
 
 def _size_of_call(batch: LoopBatch) -> int:
-    if not batch.is_running:
-        return 0
     return len(batch.items) if batch.is_one_call else 1
 
 

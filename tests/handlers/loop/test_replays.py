@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import re
 
 import pytest
 
@@ -11,7 +12,7 @@ from kiel.handlers.loop import replays
 from kiel.handlers.process import retry_consumer
 from kiel.web import check_health
 from tests.support.asyncio_loop import async_test
-from tests.support.clients import GROUP, consumer_of, member_of
+from tests.support.clients import GROUP, connected, consumer_of, member_of
 from tests.support.replays import replay
 from tests.support.waiting import until
 
@@ -285,6 +286,33 @@ async def test_explicit_offset_does_not_rewind_the_source(service, is_worker):
     assert await service.committed() == {"t": 4, REPLAYS: 2}
 
 
+@pytest.mark.parametrize("has_failed", [False, True])
+@async_test
+async def test_offset_of_an_unfinished_call_does_not_rewind_the_source(service, logbook, has_failed):
+    """The call has passed its record to a worker, and then fails or is abandoned."""
+    queued = []
+
+    def hand_over(record):
+        queued.append(record)
+        if has_failed:
+            raise kiel.Retry(after_ms=60000)
+        return asyncio.get_running_loop().create_future()
+
+    await service.start(autocommit=False)
+    await service.consumer.commit_offsets()
+    service.loop.cancel()
+    service.start_loop(hand_over)
+    await service.fix()
+    await until(lambda: queued)
+    if not has_failed:
+        service.loop.cancel()
+    await asyncio.sleep(1)
+    await service.consumer.commit_offsets(next_offset(queued[0]))
+    await service.consumer.close()
+    assert await service.committed() == {"t": 4, REPLAYS: 1}
+    logbook.allow("the handler failed for " + FAILED)
+
+
 @async_test
 async def test_live_offset_does_not_commit_an_unfinished_replay(kiel_cluster, logbook):
     """The dead letter is the partition's last record, so both have the same next offset."""
@@ -300,6 +328,27 @@ async def test_live_offset_does_not_commit_an_unfinished_replay(kiel_cluster, lo
     await service.stop()
     assert await service.committed() == {"t": 1, REPLAYS: 0}
     logbook.expect("dead-letter topic")
+
+
+@async_test
+async def test_position_after_a_restart_does_not_commit_a_failing_replay(kiel_cluster, logbook):
+    """The new member has acknowledged nothing, and its position follows the dead letter."""
+    kiel_cluster.create_topic("t", 1)
+    kiel_cluster.produce("t", "bad")
+    service = Service(kiel_cluster)
+    service.consumer = await member_of(kiel_cluster)
+    service.start_loop()
+    await kiel_cluster.caught_up(GROUP, "t")
+    await service.stop()
+    service.consumer = await member_of(kiel_cluster, autocommit=False)
+    service.start_loop()
+    await service.fix(fail)
+    await until(lambda: len(service.calls) >= 2)
+    await service.consumer.commit_offsets({"t": {0: service.consumer.position("t", 0)}})
+    await service.stop()
+    assert await service.committed() == {"t": 1, REPLAYS: 0}
+    logbook.expect("dead-letter topic")
+    logbook.expect("the handler failed for")
 
 
 @async_test
@@ -476,6 +525,24 @@ async def test_command_fails_if_the_group_may_not_commit_the_replay_topic(
 
 
 @async_test
+async def test_consumer_that_overrides_acknowledge_takes_no_replays(service, impatient_command):
+    """The override may have to flush the handler's writes before they are committed."""
+
+    class Flushing(kiel.ManagedConsumer):
+        def acknowledge(self, topic=None):
+            service.finished.clear()
+            super().acknowledge(topic)
+
+    service.consumer = await connected(Flushing(service.cluster.brokers, GROUP, ["t"]))
+    service.start_loop()
+    await service.cluster.caught_up(GROUP, "t")
+    with pytest.raises(kiel.KielError, match=r"acknowledge\(\)"):
+        await service.fix()
+    await service.stop()
+    assert service.calls == []
+
+
+@async_test
 async def test_only_the_first_replay_needs_a_running_member(service, impatient_command):
     await service.start()
     await service.stop()
@@ -539,6 +606,38 @@ async def test_named_dead_letter_topic_is_written_and_replayed(service):
     assert service.calls == ["bad1", "bad2"]
     dead = service.cluster.records("shop.t.DLT", bytes)
     assert sorted(kiel.original_record(each).offset for each in dead) == [1, 2, 4, 4]
+
+
+@async_test
+async def test_default_dead_letter_topic_is_replayed_after_the_loop_names_another(service):
+    await service.start()
+    await service.stop()
+    service.consumer = await member_of(service.cluster)
+    service.start_loop(dead_letter_topic="shop.DLT")
+    service.cluster.produce("t", "live")
+    await service.cluster.caught_up(GROUP, "t")
+    await service.fix()
+    await service.cluster.caught_up(GROUP, REPLAYS)
+    await service.stop()
+    assert service.calls == ["bad1", "bad2"]
+
+
+@pytest.mark.parametrize("exists", [False, True])
+@async_test
+async def test_pattern_ignores_named_dead_letter_topics(service, exists):
+    """A loop for each match would otherwise copy an invalid record to t.DLT.DLT, and so on."""
+    cluster = service.cluster
+    if exists:
+        cluster.create_topic("t.DLT", 1)
+    settings = dict(on_error="dead-letter", metadata_max_age_ms=1000)
+    service.consumer = await member_of(cluster, topics=re.compile("t.*|out"), **settings)
+    service.start_loop(dead_letter_topic="{topic}.DLT")
+    other_loop = kiel.consume_until_closed(service.consumer, "out", print, dead_letter_topic="out-dead")
+    await cluster.caught_up(GROUP, "t")
+    cluster.create_topic("t2", 1)
+    await until(lambda: sorted(service.consumer.allocation) == ["out", "t", "t2"], 90)
+    await asyncio.gather(service.stop(), other_loop)
+    assert cluster.values("t.DLT") == ["bad1", "bad2"]
 
 
 @pytest.mark.parametrize(
