@@ -188,7 +188,7 @@ def test_call_for_idle_topic_does_not_abort_transaction(kind):
         producer = yield connected(Producer(group.cluster.brokers, transactional_id="id"))
         first = yield group.join(autocommit=False)
         yield group.hold_batch(first, "a")
-        transaction = producer.transaction(first)
+        transaction = producer.transaction(first, topics=["a"])
         yield transaction.begin()
         first.acknowledge("a")
         second = yield group.join(["a"], autocommit=False)
