@@ -32,7 +32,7 @@ await store(orders + events)
 
 @pytest.mark.parametrize("topics", [["orders"], ["orders", "events"]], ids=["one idle", "both busy"])
 @pytest.mark.parametrize("block", [IN_CHILD, IN_PARENT], ids=["in child", "in parent"])
-def test_cancelled_parent_neither_loses_nor_repeats_records(block, topics):
+def test_cancelled_parent_neither_loses_nor_repeats_records(logbook, block, topics):
     code = compile(block, "<child tasks>", "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
     sent = []
     stored = []
@@ -64,3 +64,4 @@ def test_cancelled_parent_neither_loses_nor_repeats_records(block, topics):
             await consumer.close()
 
     run(main())
+    logbook.allow("the task that received it was cancelled")

@@ -140,7 +140,7 @@ def test_give_back_loses_no_records_on_crash_or_rebalance(trial):
     trial("billing", "events", program, lambda _: sum(handled), points=[HANDLER])
 
 
-def test_cancelled_child_tasks_lose_no_records_on_crash_or_rebalance(trial):
+def test_cancelled_child_tasks_lose_no_records_on_crash_or_rebalance(trial, logbook):
     handled = set()
     calls = itertools.count(1)
 
@@ -174,6 +174,7 @@ def test_cancelled_child_tasks_lose_no_records_on_crash_or_rebalance(trial):
                 parent.result()
 
     trial("billing", "orders", program, lambda _: sum(handled), points=[HANDLER])
+    logbook.allow("the task that received it was cancelled")
 
 
 def test_process_loses_no_records_on_crash_or_rebalance(trial):

@@ -12,7 +12,7 @@ from tests.support import flights, hosted_service
 EXAMPLES = pathlib.Path(__file__).resolve().parents[2] / "examples"
 # Windows cannot send Ctrl-C to a single process, so the example raises it when it receives a byte.
 LAUNCHER = """
-import asyncio, os, runpy, signal, sys, threading
+import asyncio, os, runpy, shutil, signal, sys, threading
 import kiel.testing
 if sys.platform != "win32":
     del asyncio.SelectorEventLoop.add_signal_handler

@@ -91,6 +91,8 @@ async def test_close_leaves_an_offset_whose_commit_is_in_doubt(cluster):
             with pytest.raises(kiel.DeadlineError):
                 await member.commit_offsets({"parts": {0: 1}})
             cluster.clear_errors("offset_commit")
+            # This finds the coordinator again, which close() would not wait for.
+            assert await member.committed("parts") == {0: 0, 1: 0}
             proxy.seen.clear()
         assert commits(proxy) == [(1, 0)]
 

@@ -90,7 +90,7 @@ def test_new_group_cannot_reuse_another_groups_truncated_topic_name(orders, logb
 def test_colliding_retry_or_dead_letter_topic_names_are_rejected(orders, logbook, group, topics, options):
     async def scenario():
         consumer = kiel.ManagedConsumer(orders, group, topics)
-        with pytest.raises(kiel.ConfigurationError, match="retry_topic and dead_letter_topic"):
+        with pytest.raises(kiel.ConfigurationError, match="choose other names"):
             await consumer.process(print, **options)
         await consumer.close()
 

@@ -20,7 +20,7 @@ POLL_SECONDS = 0.25
 NO_READER = (
     "no member of group %s reads %s[%d]. The owner of that partition must be running, not paused, and have the Read "
     "permission on that topic. It must use process(), or consume_until_closed() of kiel 0.22 or later, on a "
-    "GroupedConsumer or ManagedConsumer that does not override consume(), acknowledge() or commit_offsets(). For any "
+    "GroupedConsumer or ManagedConsumer that does not override consume, acknowledge or commit_offsets. For any "
     "other consumer, read the dead-letter topic in another group, and pass kiel.original_record(record) to the handler"
 )
 NO_DESCRIBE = "cannot check that group %s reads %s; the command needs the Describe permission on that group (%s)"
