@@ -11,7 +11,7 @@ from tests.support.simulated_application import simulate
 
 
 @pytest.mark.parametrize("idle_seconds", [0, 5])
-def test_cancelled_task_gives_back_a_record_that_a_callback_has_read(idle_seconds):
+def test_cancelled_task_gives_back_a_record_that_a_callback_has_read(logbook, idle_seconds):
     async def main(world):
         async with kiel.SingleConsumer(BROKERS, deserializer=bytes) as consumer:
             records = consumer.records(TOPIC, start=consumer.BEGINNING)
@@ -27,3 +27,4 @@ def test_cancelled_task_gives_back_a_record_that_a_callback_has_read(idle_second
             assert (await anext(records)).offset == 0
 
     simulate(main)
+    logbook.expect("was cancelled")
