@@ -4,6 +4,7 @@ import contextlib
 import functools
 
 from kiel.protocol import response_codes
+from kiel.protocol.coordinator import GROUP
 from tests.simulation.broker import PORT
 from tests.simulation.checks.wrong_broker import ISOLATED, MISROUTED, STALL_APIS, STALLED_AT
 from tests.simulation.faults.broker import elect_successors, rejoin
@@ -38,7 +39,13 @@ def isolate(world, broker, random):
     world.history.log("fault", f"broker {broker.node_id} is isolated")
     broker.view = IsolatedView(broker)
     cluster.fence_broker(broker)
-    elect_successors(cluster, broker, [each.node_id for each in cluster.state.live_brokers()], random)
+    state = cluster.state
+    successors = [each.node_id for each in state.live_brokers()]
+    elect_successors(cluster, broker, successors, random)
+    # Kafka also moves the coordinator of a group that no member has joined yet.
+    for name in world.settings.group_configs:
+        if successors and state.coordinator_id(GROUP, name) == broker.node_id:
+            state.coordinators[GROUP, name] = successors[0]
 
 
 def _note_stale_answer(world, channel, call, response):
