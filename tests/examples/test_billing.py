@@ -145,4 +145,7 @@ def test_second_worker_resumes_from_committed_offsets_on_real_kafka(kafka):
     # The warning is rate-limited for each type of error.
     assert any("refused: '" in line for line in dead_lettered)
     assert any("DeserializationError" in line for line in dead_lettered)
-    assert all(line.startswith("WARNING: group billing: ") and line.isprintable() for line in output)
+    assert all(line.isprintable() for line in output)
+    # The other lines belong to tracebacks.
+    messages = [line for line in output if re.match(r"[A-Z]+: ", line)]
+    assert all(line.startswith("WARNING: group billing: ") for line in messages)

@@ -536,7 +536,7 @@ async def test_consumer_that_overrides_acknowledge_takes_no_replays(service, imp
     service.consumer = await connected(Flushing(service.cluster.brokers, GROUP, ["t"]))
     service.start_loop()
     await service.cluster.caught_up(GROUP, "t")
-    with pytest.raises(kiel.KielError, match=r"acknowledge\(\)"):
+    with pytest.raises(kiel.KielError, match="acknowledge or commit_offsets"):
         await service.fix()
     await service.stop()
     assert service.calls == []
