@@ -67,7 +67,9 @@ class RetryConsumer:
         self._scanned: asyncio.Future[None] = self._loop.create_future()
         # {source partition: {offset: timestamp}} of uncommitted records that are already in a retry topic
         self._forwarded: dict[TP, dict[int, int | None]] = {}
-        # {retry partition: its source partition} for recreated topics, until they are discovered again
+        # {retry partition: its source partition} for topics that count as deleted, which a broker may only have omitted
+        self._deleted: dict[TP, TP] = {}
+        # The same for topics that have a new id, until they are discovered again
         self._recreated: dict[TP, TP] = {}
         self._wakeup: asyncio.Future[None] = self._loop.create_future()
         # It may fail before `run` awaits it.
@@ -105,13 +107,13 @@ class RetryConsumer:
             # The next discovery must create it again: keys lose their order while nothing reads it.
             self._context.topics.admin.forget(name)
         if tps:
+            self._deleted.update({tp: self._tracker.source_of(tp) for tp in tps})
             self._on_deleted(tps)
 
     def _topic_recreated(self, name: str) -> None:
         """Discover the topic again now, and ignore its committed offsets: a retried commit may carry the old ones."""
-        tps = [tp for tp in self._due_times if tp[0] == name]
-        self._recreated.update({tp: self._tracker.source_of(tp) for tp in tps})
-        self._discard(tps)
+        self._discard([tp for tp in self._due_times if tp[0] == name])
+        self._recreated.update({tp: source for tp, source in self._deleted.items() if tp[0] == name})
         futures.resolve(self._wakeup, None)
 
     # -- assignment
@@ -227,6 +229,7 @@ class RetryConsumer:
             # The feeder may be reading it.
             self._forwarded.pop(tp, {}).clear()
         # Another member may now commit valid offsets.
+        self._deleted = {tp: source for tp, source in self._deleted.items() if source not in tps}
         self._recreated = {tp: source for tp, source in self._recreated.items() if source not in tps}
         futures.resolve(self._scanned, None)
 

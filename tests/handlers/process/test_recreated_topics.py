@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import kiel
+from kiel.handlers.failures.failure_topic_admin import FailureTopicAdmin
 from kiel.handlers.process.retry_consumer import CHECK_SECONDS
 from tests.support.batches import batch_of
 from tests.support.clients import GROUP, member_of
@@ -78,6 +79,43 @@ def test_recreated_retry_topic_ignores_old_offsets(logbook):
 
     asyncio.run(scenario())
     assert attempts == [1, 1, 2, 2]
+    logbook.expect("retry topic %s was deleted" % retry)
+    logbook.allow("retry")
+
+
+def test_retry_topic_recreated_just_after_its_deletion_was_noticed_ignores_old_offsets(logbook, monkeypatch):
+    retry = "retry.%s.t.10ms" % GROUP
+    attempts = []
+
+    def handle(record):
+        attempts.append(record.value)
+        if len(attempts) == 1:
+            raise ValueError("once")
+
+    async def scenario():
+        with scripted_cluster() as cluster:
+            append(cluster, 0, 1)
+            consumer = await member_of(cluster)
+            processing = consumer.process(handle, max_attempts=1, retry_later_ms=10, on_failure="skip")
+            offsets = cluster.group(GROUP).offsets
+            await until(lambda: offsets.get((retry, 0), [0])[0] == 1)
+            old = offsets[retry, 0]
+            cluster.delete(retry)
+
+            def recreate_with_old_offset(admin, name):
+                monkeypatch.undo()
+                admin.forget(name)
+                cluster.topics[retry] = {0: 1}
+                cluster.append(retry, 0, batch_of([(1000, None, b"2", None)]))
+                offsets[retry, 0] = old
+
+            monkeypatch.setattr(FailureTopicAdmin, "forget", recreate_with_old_offset)
+            await until(lambda: len(attempts) == 3)
+            await consumer.close()
+            await processing
+
+    asyncio.run(scenario())
+    assert attempts == [1, 1, 2]
     logbook.expect("retry topic %s was deleted" % retry)
     logbook.allow("retry")
 
