@@ -1,9 +1,7 @@
 """By default, only sustained traffic makes a consumer pause between fetches. Each case is compared with no pauses."""
 
 import asyncio
-import collections
 import contextlib
-import itertools
 import statistics
 
 import pytest
@@ -11,71 +9,16 @@ import pytest
 import kiel
 from kiel.runtime import clock
 from kiel.web import TopicStream
-from tests.programs.servers import BROKERS, GROUP, PARTITION_COUNTS
+from tests.programs.servers import BROKERS
+from tests.simulation.live_feed import TOPIC, WARM_UP_SECONDS, Feed, member, reading, running
 from tests.support.simulated_application import simulate
 from tests.support.waiting import until
 
-TOPIC = "orders"
 UNPACED = {"fetch_interval_ms": 0}
 PAUSE_SECONDS = 0.02
 
-# Sustained traffic is paced after this long.
-WARM_UP_SECONDS = 0.7
-
 # The simulated network's delays are random, so two runs differ by this much.
 JITTER_SECONDS = 0.004
-
-
-class Feed:
-    """Writes records whose value is the current time, and measures how late they are delivered."""
-
-    def __init__(self, world):
-        self.latencies = []
-        self.requests = collections.Counter()
-        self._cluster = world.cluster
-        self._partitions = itertools.cycle(range(PARTITION_COUNTS[TOPIC]))
-        world.network.on_request.append(lambda connection, api: self.requests.update([api]))
-
-    def write(self):
-        self._cluster.append(TOPIC, next(self._partitions), [b"%f" % clock.now()])
-
-    async def run(self, rate):
-        while True:
-            self.write()
-            await asyncio.sleep(1 / rate)
-
-    def receive(self, written_at):
-        self.latencies.append(clock.now() - written_at)
-
-    async def read(self, consumer):
-        await kiel.consume_until_closed(consumer, TOPIC, lambda value: self.receive(value))
-
-    async def measure(self, seconds):
-        self.latencies.clear()
-        self.requests.clear()
-        await asyncio.sleep(seconds)
-
-
-@contextlib.asynccontextmanager
-async def running(*coroutines):
-    tasks = [asyncio.ensure_future(each) for each in coroutines]
-    yield
-    for task in tasks:
-        assert task.cancel(), task.result()
-    await asyncio.wait(tasks)
-
-
-def member(**settings):
-    return kiel.ManagedConsumer(BROKERS, GROUP, [TOPIC], **settings)
-
-
-@contextlib.asynccontextmanager
-async def reading(world, **settings):
-    feed = Feed(world)
-    async with member(**settings) as consumer, running(feed.read(consumer)):
-        await consumer.wait_until_ready()
-        await asyncio.sleep(0.2)
-        yield feed, consumer
 
 
 async def until_paused(feed):
@@ -85,9 +28,9 @@ async def until_paused(feed):
     await until(lambda: len(feed.latencies) > count, interval=0.001)
 
 
-def compare(main):
+def compare(main, brokers=1):
     """Return the results of ``main(world, **settings)`` with default settings and without pauses."""
-    return simulate(main), simulate(lambda world: main(world, **UNPACED))
+    return simulate(main, brokers), simulate(lambda world: main(world, **UNPACED), brokers)
 
 
 def steady_traffic(rate):
@@ -113,6 +56,20 @@ def test_sustained_traffic_needs_one_fetch_per_broker_and_pause(rate):
     assert feed.requests["fetch"] <= 3 * (0.5 / PAUSE_SECONDS + 1)
     assert statistics.median(feed.latencies) <= 0.016
     assert max(feed.latencies) <= 0.035
+
+
+def test_backlog_at_the_start_does_not_postpone_the_pauses():
+    async def main(world):
+        for partition in range(4):
+            world.cluster.append(TOPIC, partition, 300 * [b"0"])
+        feed = Feed(world)
+        async with member() as consumer, running(feed.run(500), feed.read(consumer)):
+            await until(lambda: feed.latencies)
+            await asyncio.sleep(WARM_UP_SECONDS)
+            await feed.measure(0.3)
+            return feed.requests["fetch"]
+
+    assert simulate(main, brokers=3) <= 3 * (0.3 / PAUSE_SECONDS + 1)
 
 
 def test_short_bursts_are_not_delayed():
@@ -212,8 +169,10 @@ def test_rebalance_during_sustained_traffic_is_not_slower_and_repeats_nothing():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("callers, service_seconds", [(1, 0), (10, 0.015), (100, 0.12)])
-def test_request_reply_keeps_its_throughput(callers, service_seconds):
+@pytest.mark.parametrize(
+    "callers, service_seconds, brokers", [(1, 0, 1), (10, 0.015, 1), (100, 0.12, 1), (10, 0.015, 3)]
+)
+def test_request_reply_keeps_its_throughput(callers, service_seconds, brokers):
     async def main(world, **settings):
         async with reading(world, **settings) as (feed, _):
             loop = asyncio.get_running_loop()
@@ -233,7 +192,7 @@ def test_request_reply_keeps_its_throughput(callers, service_seconds):
             await asyncio.sleep(2.2)
             return len(replies)
 
-    default, unpaced = compare(main)
+    default, unpaced = compare(main, brokers)
     assert unpaced > 2 * 300
     assert default >= 0.9 * unpaced
 
