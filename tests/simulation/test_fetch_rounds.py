@@ -132,9 +132,11 @@ def pauses_in(seconds):
     return seconds / PAUSE_SECONDS + 1
 
 
-@pytest.mark.parametrize("kafka", ["4", "0.10"])
-def test_brokers_share_a_result(kafka):
+@pytest.mark.parametrize("kafka, fetch_version", [("4", 13), ("0.10", 1)], ids=["4", "Fetch of 0.9"])
+def test_brokers_share_a_result(kafka, fetch_version):
     async def main(world):
+        for broker in world.cluster.state.brokers:
+            broker.versions["fetch"] = (0, fetch_version)
         async with paced(world) as (traffic, _):
             traffic.delay(LATE_PARTITION, MAX_HOLD_SECONDS / 2)
             await traffic.measure(0.2)
