@@ -134,7 +134,7 @@ def test_str_deserializer_decodes_utf8(kiel_cluster, logbook):
 @pytest.mark.parametrize(
     "message, serializer, data, warning",
     [
-        ({1: "NaN", "a": 2}, to_json, b'{"1": "NaN", "a": 2}', None),
+        ({1: "NaN", "a": 2}, to_json, b'{"1":"NaN","a":2}', None),
         ('{"a": 1}', to_json, b'"{\\"a\\": 1}"', "encoded again"),
         ("{name}", to_json, b'"{name}"', None),
         ("", to_json, b'""', None),
