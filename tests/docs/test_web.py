@@ -43,7 +43,7 @@ def test_topic_stream_example_sends_records_as_server_sent_events(kiel_cluster):
                 return False
 
         def on_chunk(chunk):
-            if b'data: {"carrier": "UA"}' in chunk:
+            if b'data: {"carrier":"UA"}' in chunk:
                 seen.set()
 
         async def read():
