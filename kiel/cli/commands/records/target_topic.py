@@ -3,19 +3,19 @@
 import argparse
 import math
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from kiel import Admin, Record
 from kiel.cli.commands import output
 from kiel.exc import KielError, UnsupportedVersionError, UsageError
+from kiel.protocol.records import Record, record_size
+lazy from kiel import Admin
 
 # The lowest default of max.message.bytes in any Kafka version
 DEFAULT_MAX_BYTES = 1000000
 
-# Upper bounds for the encoding of a batch with one record, and of one header
-BATCH_OVERHEAD = 128
-HEADER_OVERHEAD = 10
+# An upper bound for the bytes of a batch besides its record
+BATCH_OVERHEAD = 92
 
 
 def add_to(parser: argparse.ArgumentParser) -> None:
@@ -50,6 +50,8 @@ def retention_ms(configs: Mapping[str, str]) -> float:
 
 def refuse_expired(topic: str, retention: float, timestamps: Iterable[int | None]) -> None:
     """Raise UsageError if Kafka would delete one of these records at its next retention check."""
+    if retention == math.inf:
+        return
     oldest = min((each for each in timestamps if each is not None and each >= 0), default=None)
     if oldest is not None and oldest < time.time() * 1000 - retention:
         raise UsageError(
@@ -63,7 +65,7 @@ class RejectionRisk:
     """Finds the records that a topic may reject. A copy sends each of them alone, so that no later one overtakes it."""
 
     def __init__(self, configs: Mapping[str, str]) -> None:
-        self._max_bytes = int(configs.get("max.message.bytes", DEFAULT_MAX_BYTES))
+        self._max_record_bytes = int(configs.get("max.message.bytes", DEFAULT_MAX_BYTES)) - BATCH_OVERHEAD
         # Kafka 3.6 added a limit for each direction.
         difference = float(configs.get("message.timestamp.difference.max.ms", math.inf))
         self._before_ms = min(difference, float(configs.get("message.timestamp.before.max.ms", math.inf)))
@@ -71,17 +73,17 @@ class RejectionRisk:
         # A compacted topic requires a key, and the old message formats have no headers.
         self._accepted: set[tuple[bool, bool]] = set()
 
-    def applies_to(self, record: Record, now_ms: float) -> bool:
-        size = BATCH_OVERHEAD + len(record.key or b"") + len(record.value or b"")
-        for name, value in record.headers or ():
-            size += HEADER_OVERHEAD + len(name.encode("utf-8", "replace")) + len(value or b"")
-        if size > self._max_bytes or _kind(record) not in self._accepted:
-            return True
-        return record.timestamp >= 0 and not -self._before_ms <= record.timestamp - now_ms <= self._after_ms
-
-    def note_accepted(self, record: Record) -> None:
-        self._accepted.add(_kind(record))
-
-
-def _kind(record: Record) -> tuple[bool, bool]:
-    return record.key is None, bool(record.headers)
+    def find(self, records: Iterable[Record]) -> Iterator[int]:
+        """Yield the index of each such record. The caller may continue only once the topic has accepted it."""
+        now_ms = time.time() * 1000
+        earliest = now_ms - self._before_ms
+        latest = now_ms + self._after_ms
+        for index, record in enumerate(records):
+            kind = record.key is None, not record.headers
+            if (
+                kind not in self._accepted
+                or record_size(record.key, record.value, record.headers) > self._max_record_bytes
+                or (record.timestamp >= 0 and not earliest <= record.timestamp <= latest)
+            ):
+                yield index
+                self._accepted.add(kind)
