@@ -191,6 +191,7 @@ def test_import_loads_no_client_and_no_event_loop() -> None:
     "client, unused",
     [
         ("Producer", {"kiel.clients.consumer", "kiel.clients.admin", "kiel.sasl.oauth", "kazoo", "tempfile"}),
+        ("Producer", {"kiel.clients.transaction", "kiel.producing.transactions", "kiel.groups"}),
         ("SingleConsumer", {"kiel.clients.producer", "kiel.clients.group", "kiel.clients.admin", "kazoo"}),
         ("ManagedConsumer", {"kiel.clients.admin", "kazoo"}),
     ],
@@ -228,6 +229,12 @@ def test_command_loads_no_other_command(kiel_cluster: EmbeddedCluster) -> None:
     source = 'import kiel.cli; assert kiel.cli.main(["consume", "orders", "-e", "-b", sys.argv[1]]) == 0'
     unused = {"kiel.cli.doctor", "kiel.cli.commands.produce", "kiel.clients.admin", "kiel.clients.group", "kazoo"}
     assert loaded_by(source, ",".join(kiel_cluster.brokers)) & unused == set()
+
+
+def test_produce_command_loads_no_other_client(kiel_cluster: EmbeddedCluster) -> None:
+    kiel_cluster.create_topic("orders")
+    source = 'import kiel.cli, os; assert kiel.cli.main(["produce", "orders", os.devnull, "-b", sys.argv[1]]) == 0'
+    assert loaded_by(source, ",".join(kiel_cluster.brokers)) & {"kiel.clients.admin", "kiel.clients.consumer"} == set()
 
 
 def test_each_command_has_the_same_help_when_loaded_alone(capsys: pytest.CaptureFixture[str]) -> None:
