@@ -11,6 +11,9 @@ from kiel.exc import AuthenticationError, KielError, NoBrokersError
 from kiel.runtime import escaping
 lazy from kiel.zookeeper.validation import MISPLACED_CHROOT, has_misplaced_chroot
 
+# Python's default of 2,000 new containers is less than one batch of records. Scanning those took 10% of `kiel copy`.
+GC_THRESHOLD = 100000
+
 
 def parser():
     """Build the parser. In its result, ``run`` is a function that takes that result and returns the exit status."""
@@ -32,6 +35,8 @@ def main(arguments=None):
     """Run the command that `arguments` (or the process's own) name, and give the exit status."""
     is_own_process = arguments is None
     arguments = sys.argv[1:] if is_own_process else list(arguments)
+    if is_own_process:
+        gc.set_threshold(GC_THRESHOLD)
     # Load only the named command. Any other first argument, such as --help, needs them all.
     root = _parser_of(arguments[:1]) if arguments and arguments[0] in COMMANDS else parser()
     if is_own_process:
