@@ -236,6 +236,47 @@ async def test_json_title_is_free_text_under_the_default_strategy(kiel_registry,
     assert {method for method, _ in kiel_registry.requests()} == {"GET"}
 
 
+@pytest.mark.parametrize("prefix", ["orders-", ""])
+@async_test
+async def test_json_record_of_another_registered_type_is_not_delivered_by_default(kiel_registry, registry, prefix):
+    payment, refund = [json_record(kiel_registry, prefix + each, titled(each)) for each in ("Paid", "Refunded")]
+    paid = dataclass("Paid", id=int)
+    for reader, error in (None, kiel.SchemaError), (titled("Paid"), kiel.SchemaMismatchError):
+        serde = JsonSchema(registry, reader, paid)
+        assert await decode(serde, payment) == paid(1)
+        with pytest.raises(error, match="'Refunded' cannot be read as 'Paid'"):
+            await decode(serde, refund)
+
+
+@pytest.mark.parametrize("subjects", [["orders-Payment"], ["orders-value", "orders-Paid"], ["orders-Payment", "Paid"]])
+@async_test
+async def test_json_record_is_delivered_unless_one_strategy_has_registered_both_names(
+    kiel_registry, registry, subjects
+):
+    data = json_record(kiel_registry, subjects[0], titled("Payment"))
+    for subject in subjects[1:]:
+        kiel_registry.register(subject, titled("Paid"), "JSON")
+    paid = dataclass("Paid", id=int)
+    assert await decode(JsonSchema(registry, model=paid), data) == paid(1)
+
+
+@pytest.mark.parametrize("status", [400, 401, 403, 503])
+@async_test
+async def test_json_title_check_waits_for_an_outage_but_needs_no_permission(kiel_registry, registry, logbook, status):
+    json_record(kiel_registry, "orders-Paid", titled("Paid"))
+    refund = json_record(kiel_registry, "orders-Refunded", titled("Refunded"))
+    # This caches the record's schema, so that the error hits the next request.
+    await decode(JsonSchema(registry), refund)
+    kiel_registry.push_errors([status])
+    decoding = decode(JsonSchema(registry, titled("Paid")), refund)
+    if status == 503:
+        with pytest.raises(kiel.SchemaMismatchError, match="'Refunded' cannot be read as 'Paid'"):
+            await decoding
+        logbook.expect("HTTP 503")
+    else:
+        assert await decoding == {"id": 1}
+
+
 @async_test
 async def test_json_reader_without_a_name_reads_every_title(kiel_registry, registry):
     data = json_record(kiel_registry, "orders-Refunded", titled("Refunded"))
