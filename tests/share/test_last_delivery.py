@@ -284,23 +284,41 @@ async def test_give_back_keeps_only_unhandled_last_deliveries(queue, logbook):
     logbook.expect("at offset 1 after this delivery")
 
 
-@pytest.mark.parametrize("ending", ["consume", "close", "max_poll_interval_ms"])
+@pytest.mark.parametrize("ending", ["consume", "close"])
 @scenario(delivery_count_limit=2)
 async def test_given_back_last_delivery_outlasts_its_lock(queue, logbook, ending):
     await queue.put([0])
     await raise_delivery_count(queue, 1, 1)
-    consumer = await queue.consumer(max_poll_interval_ms=60000)
+    consumer = await queue.consumer()
     await next_batch(consumer)
     consumer.give_back()
     queue.cluster.push_errors("share_acknowledge", ["SHARE_SESSION_NOT_FOUND"])
     await until(lambda: not consumer.health()["locks"], 60)
     logbook.expect("so this worker keeps it")
-    if ending == "consume":
+    if ending == "close":
+        await consumer.close()
+        assert len(logbook.expect("ended unfinished")) == 1
+    else:
         assert await collect(consumer, 1) == [(0, 2)]
         logbook.expect("could not acknowledge")
-        return
-    if ending == "max_poll_interval_ms":
-        await asyncio.sleep(70)
-        logbook.expect("max_poll_interval_ms")
-    await consumer.close()
-    assert len(logbook.expect("ended unfinished")) == 1
+
+
+@pytest.mark.parametrize("ending", ["consume", "close"])
+@scenario(delivery_count_limit=2)
+async def test_given_back_last_delivery_outlasts_the_poll_interval(queue, logbook, ending):
+    await queue.put([0])
+    await raise_delivery_count(queue, 1, 1)
+    consumer = await queue.consumer(max_poll_interval_ms=10000)
+    await next_batch(consumer)
+    consumer.give_back()
+    await asyncio.sleep(15)
+    logbook.expect("so this worker keeps it")
+    logbook.allow("max_poll_interval_ms")
+    if ending == "close":
+        await consumer.close()
+        assert len(logbook.expect("ended unfinished")) == 1
+    else:
+        assert await collect(consumer, 1) == [(0, 2)]
+        consumer.acknowledge()
+        await queue.put([1])
+        assert await collect(consumer, 1) == [(1, 1)]
