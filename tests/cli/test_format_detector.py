@@ -280,7 +280,7 @@ def test_long_multiline_first_csv_row_is_one_record():
 
 
 def test_single_column_csv_yields_one_record_per_nonblank_row():
-    assert documents("name\nAnn\n  \nBob\n", key="name") == [{"name": "Ann"}, {"name": "Bob"}]
+    assert documents("name\nAnn\n  \nBob\n") == [{"name": "Ann"}, {"name": "Bob"}]
 
 
 @pytest.mark.parametrize("chunk_size", [None, 1])
@@ -289,12 +289,12 @@ def test_title_above_one_column_is_not_the_header(chunk_size):
     assert "--header-line 1, or --header-line 3" in error_message(text, "people.csv", chunk_size=chunk_size)
     assert documents(text, header=3) == [{"name": "Ann"}, {"name": "Bob"}]
     assert documents("name\n\nAnn\nBob\n", header=1) == [{"name": "Ann"}, {"name": "Bob"}]
-    assert documents("name\r\r\nAnn\r\r\nBob\r\r\n", key="name") == [{"name": "Ann"}, {"name": "Bob"}]
+    assert documents("name\r\r\nAnn\r\r\nBob\r\r\n") == [{"name": "Ann"}, {"name": "Bob"}]
 
 
 @pytest.mark.parametrize("names", [["Ann", "Bob;Rob", "Cid"], ["Ann", "Bob", "Cid|Sid"]])
 def test_occasional_delimiter_does_not_split_single_column_csv(names):
-    assert documents("\n".join(["name"] + names), key="name") == [{"name": name} for name in names]
+    assert documents("\n".join(["name"] + names)) == [{"name": name} for name in names]
 
 
 @pytest.mark.parametrize("rows", ["Ann;Anna\nBob;Rob", "Ann\nBob;Rob", "Ann\nBob\n\nCid;Sid"])
@@ -305,7 +305,7 @@ def test_suggested_header_line_option_keeps_all_rows_of_single_column_csv(rows):
 
 
 def test_unquoted_comma_in_one_column_rejects_only_its_row():
-    sent, _, _, ((line, cause),) = read("name\nAnn\nRoe, Bob\nCid\n", "people.csv", key="name")
+    sent, _, _, ((line, cause),) = read("name\nAnn\nRoe, Bob\nCid\n", "people.csv")
     assert (len(sent), line) == (2, 3) and "quote the value" in cause
 
 
@@ -386,8 +386,7 @@ def test_header_line_and_delimiter_options_resolve_ambiguous_csv():
     assert documents("People\n" + PEOPLE_CSV, header=2) == [ANN, BOB]
     assert read("People\n2024\n\n" + PEOPLE_CSV, "people.csv", header=2)[2] == [5, 6]
     assert documents("People, 2024\nid,name,age\n1,Ann,7\n", header=2) == [{"id": "1", "name": "Ann", "age": "7"}]
-    found = documents("name\nDoe, Ann\nRoe, Bob\n", delimiter="\t", header=1)
-    assert found == [{"name": "Doe, Ann"}, {"name": "Roe, Bob"}]
+    assert documents("name\nDoe, Ann\nRoe, Bob\n", delimiter="\t") == [{"name": "Doe, Ann"}, {"name": "Roe, Bob"}]
     assert documents(",name\na,Ann\n", header=1) == [{"index": "a", "name": "Ann"}]
     assert documents("1,2\n3,4\n", header=1) == [{"1": "3", "2": "4"}]
     assert documents("a,b;c\n1,2;3\n", delimiter=";") == [{"a,b": "1,2", "c": "3"}]
@@ -435,19 +434,6 @@ def test_key_column_ignores_case_unless_that_is_ambiguous():
 def test_first_row_that_looks_like_data_is_questioned(text):
     message = error_message(text, "export.csv")
     assert all(each in message for each in ("looks like data", "--columns", "--header-line"))
-
-
-@pytest.mark.parametrize(
-    "text", ["Ann,Oslo\nBob,Lyon\n", "red\ngreen\nblue\n", "red\n42\nblue\n", "People\n\nAnn,Oslo\nBob,Lyon\n"]
-)
-def test_first_row_above_plain_words_is_questioned(text):
-    message = error_message(text, "export.csv")
-    assert "--columns" in message and "--header-line" in message
-
-
-@pytest.mark.parametrize("option", [{"header": 1}, {"key": "name"}])
-def test_option_confirms_a_header_above_plain_words(option):
-    assert documents("name,city\nAnn,Oslo\n", **option) == [{"name": "Ann", "city": "Oslo"}]
 
 
 @pytest.mark.parametrize("header", ["#,%", "address1,address2", "Q1 2026,@timestamp", "2nd name,CO2 (ppm)"])

@@ -1,6 +1,5 @@
 """Tells a CSV file's column names from its data, and finds the key column."""
 
-import itertools
 import re
 from collections.abc import Sequence
 
@@ -33,15 +32,6 @@ def looks_like_data(first: Sequence[str], below: Sequence[Sequence[str]]) -> boo
             return True
         shapes = {_shape(row[index]) for row in others if index < len(row)}
         if cell.strip() and _shape(cell) in shapes:
-            return True
-    return False
-
-
-def is_above_values(below: Sequence[Sequence[str]]) -> bool:
-    """Whether most cells of some column are typical values. Only then does a row of words above them stand out."""
-    for column in itertools.zip_longest(*below, fillvalue=""):
-        cells = [cell.strip() for cell in column if cell.strip()]
-        if 2 * sum(1 for cell in cells if _VALUE.fullmatch(cell)) > len(cells):
             return True
     return False
 
