@@ -25,10 +25,6 @@ def has_headers(client: Client) -> bool:
     return version is None or version >= HAS_HEADERS
 
 
-def _has_failed(write: asyncio.Future[None]) -> bool:
-    return write.done() and (write.cancelled() or write.exception() is not None)
-
-
 class DeadLetterAccess:
     """The consumer sets ``new_writer``, which takes the group and a name template or None.
 
@@ -41,7 +37,7 @@ class DeadLetterAccess:
         self._client = client
         self._writers: dict[str | None, Writer] = {}  # by template
         self.templates: dict[str, str | None] = {}
-        self._kept: dict[TP, dict[int, tuple[Record, asyncio.Future[None]]]] = {}  # by offset
+        self._kept: dict[TP, tuple[Record, asyncio.Future[None]]] = {}
         self.own_group: str | None = None
         self.written: collections.Counter[str] = collections.Counter()  # by the topic of the failed record
 
@@ -63,12 +59,8 @@ class DeadLetterAccess:
         record's previous attempt was passed to ``keep``, this returns that attempt instead.
         """
         tp = record.topic, record.partition
-        kept = self._kept.get(tp, {}).pop(record.offset, None)
-        if kept is not None and kept[0] == record:
-            return kept[1]
-        if tp in self._kept:
-            # The cause of the other failures may have ended, and each would otherwise cost its record a backoff.
-            self._kept[tp] = {offset: each for offset, each in self._kept[tp].items() if not _has_failed(each[1])}
+        if tp in self._kept and self._kept[tp][0] == record:
+            return self._kept.pop(tp)[1]
         template = self.templates.get(record.topic)
         if template not in self._writers:
             assert self.group is not None
@@ -77,20 +69,15 @@ class DeadLetterAccess:
         write.add_done_callback(lambda done: self._count(record.topic, done))
         return write
 
-    def keep(self, writes: list[tuple[Record, asyncio.Future[None]]]) -> None:
-        """Keep a partition's consecutive writes whose outcome nobody will read. Those of earlier records are dropped.
+    def keep(self, record: Record, write: asyncio.Future[None]) -> None:
+        """Keep a partition's latest write whose outcome nobody will read.
 
-        Kafka may have those dead letters already, and a rewind leads back to their records.
+        Kafka may have that dead letter already, and a rewind leads back to its record.
         """
-        if not writes:
-            return
-        first = writes[0][0]
-        tp = first.topic, first.partition
-        later = {offset: each for offset, each in self._kept.get(tp, {}).items() if offset > first.offset}
-        self._kept[tp] = later | {record.offset: (record, write) for record, write in writes}
+        self._kept[record.topic, record.partition] = record, write
 
     def _count(self, topic: str, write: asyncio.Task[None]) -> None:
-        if not _has_failed(write):
+        if not write.cancelled() and write.exception() is None:
             self.written[topic] += 1
 
     def counts(self, topics: Iterable[str]) -> dict[str, int]:

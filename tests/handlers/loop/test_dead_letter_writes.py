@@ -92,16 +92,14 @@ async def test_slow_dead_letters_hold_only_their_partitions_and_are_no_failures(
 
 @each_mode
 @async_test
-async def test_consecutive_dead_letters_share_requests_and_warnings(cluster, logbook, batch):
-    fill(cluster, 600)
-    cluster.track_requests()
+async def test_consecutive_dead_letters_share_one_warning(cluster, logbook, batch):
+    fill(cluster, 60)
     consumer = await member_of(cluster)
-    sink = Sink(range(10, 510))
+    sink = Sink(range(10, 50))
     await finish(cluster, consumer, kiel.consume_until_closed(consumer, "t", sink, batch=batch))
-    assert cluster.values(DLQ) == sink.rejected == list(range(10, 510))
-    assert sink.finished == [*range(10), *range(510, 600)]
-    assert len(cluster.requests("produce")) < 50
-    assert consumer.metrics()["dead_lettered"] == {"t": 500}
+    assert cluster.values(DLQ) == sink.rejected == list(range(10, 50))
+    assert sink.finished == [*range(10), *range(50, 60)]
+    assert consumer.metrics()["dead_lettered"] == {"t": 40}
     assert len(logbook.expect(WRITTEN)) == 1
 
 
@@ -115,11 +113,10 @@ async def test_batch_handler_gets_batches_again_after_consecutive_rejections(clu
     def handle(values):
         sink(values)
         sizes.append(len(values))
-        consumer.acknowledge("t")
 
     await finish(cluster, consumer, kiel.consume_until_closed(consumer, "t", handle, batch=True))
     assert sink.finished == list(range(100, 600))
-    assert len(sizes) < 10
+    assert len(sizes) < 20
     logbook.expect(WRITTEN)
 
 
@@ -131,11 +128,11 @@ async def test_records_after_an_unwritten_dead_letter_stay_uncommitted(cluster, 
     consumer = await member_of(cluster, auto_commit_interval_ms=50)
     sink = Sink(range(20), lambda value: delay_writes(cluster) if value == 19 else None)
     loop = kiel.consume_until_closed(consumer, "t", sink, batch=batch)
-    await until(lambda: sink.finished)
+    await until(lambda: 19 in sink.rejected)
     await asyncio.sleep(2)
-    assert sink.finished == [20]
+    assert not sink.finished
     stored = len(cluster.values(DLQ))
-    assert await consumer.committed("t") == {0: stored} and stored < 20
+    assert await consumer.committed("t") == {0: stored} and stored == 19
 
     if end == "close":
         await consumer.close()
@@ -158,7 +155,7 @@ async def test_records_after_an_unwritten_dead_letter_stay_uncommitted(cluster, 
         cluster.clear_errors("produce")
         await finish(cluster, consumer, loop)
         assert cluster.values(DLQ) == list(range(20))
-        assert sorted(set(sink.finished)) == list(range(20, 40))
+        assert sink.finished == list(range(20, 40))
     if end == "stored":
         assert (sink.rejected, sink.finished) == (list(range(20)), list(range(20, 40)))
     logbook.expect(WRITTEN)
@@ -177,8 +174,7 @@ async def test_failed_write_within_consecutive_rejections_is_retried(cluster, lo
     consumer = await member_of(cluster)
     sink = Sink(range(20), fail_once)
     await finish(cluster, consumer, kiel.consume_until_closed(consumer, "t", sink, batch=batch))
-    assert sorted(cluster.values(DLQ)) == list(range(20))
-    assert sink.finished[-20:] == list(range(20, 40)) and len(sink.finished) <= 21
+    assert (cluster.values(DLQ), sink.finished) == (list(range(20)), list(range(20, 40)))
     logbook.expect("writing its dead letter failed")
     logbook.expect(WRITTEN)
     logbook.allow("NOT_ENOUGH_REPLICAS")
@@ -186,32 +182,32 @@ async def test_failed_write_within_consecutive_rejections_is_retried(cluster, lo
 
 
 @each_mode
-@pytest.mark.parametrize("how", ["raises", "hangs", "gives back"])
+@pytest.mark.parametrize("how", ["ignores older values", "commits its position"])
 @async_test
-async def test_unfinished_record_after_slow_dead_letters_is_redelivered(cluster, logbook, batch, how):
-    fill(cluster, 40)
-    consumer = await member_of(cluster)
-    sink = Sink(range(20), lambda value: delay_writes(cluster) if sink.rejected == list(range(20)) else None)
-    interrupted = []
+async def test_handler_of_values_cannot_pass_a_failed_dead_letter(cluster, logbook, batch, how):
+    def refuse(value):
+        if value == 119 and sink.rejected.count(119) == 1:
+            cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 100000)
 
     async def handle(argument):
-        if argument not in (20, [20]) or interrupted:
-            return sink(argument)
-        interrupted.append(argument)
-        if how == "raises":
-            raise OSError("the disk is full")
-        if how == "hangs":
-            await asyncio.Event().wait()
-        consumer.give_back("t")
+        latest = max(sink.finished, default=-1)
+        sink([each for each in (argument if batch else [argument]) if each > latest])
+        if how == "commits its position" and 120 in sink.finished:
+            await consumer.commit_offsets({"t": {0: consumer.position("t", 0)}})
 
-    loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch, handler_timeout_ms=200)
-    await until(lambda: interrupted)
+    fill(cluster, 140)
+    consumer = await member_of(cluster)
+    sink = Sink(range(100, 120), refuse)
+    loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch)
+    await until(lambda: 119 in sink.rejected)
     await asyncio.sleep(3)
+    assert await consumer.committed("t") == {0: 119}
     cluster.clear_errors("produce")
     await finish(cluster, consumer, loop)
-    assert (sorted(set(cluster.values(DLQ))), sink.finished) == (list(range(20)), list(range(20, 40)))
+    assert (cluster.values(DLQ), sink.finished) == (list(range(100, 120)), [*range(100), *range(120, 140)])
+    logbook.expect("writing its dead letter failed")
     logbook.expect(WRITTEN)
-    logbook.allow("NOT_ENOUGH_REPLICAS")
+    logbook.allow("TOPIC_AUTHORIZATION_FAILED")
 
 
 @each_mode
@@ -340,31 +336,6 @@ async def test_failed_writes_are_not_reported_after_the_topic_has_recovered(clus
     assert sorted(cluster.values(DLQ)) == list(range(100, 300))
     logbook.expect("writing its dead letter failed")
     logbook.expect(WRITTEN)
-    logbook.allow("TOPIC_AUTHORIZATION_FAILED")
-
-
-@async_test
-async def test_failed_write_is_not_reported_as_the_timeout_of_a_later_call(cluster, logbook):
-    def refuse(value):
-        if value == 119:
-            cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 100000)
-
-    async def handle(value):
-        sink(value)
-        if value == 120:
-            await asyncio.Event().wait()
-
-    fill(cluster, 140)
-    consumer = await member_of(cluster)
-    sink = Sink(range(100, 120), refuse)
-    loop = kiel.consume_until_closed(consumer, "t", handle, handler_timeout_ms=200)
-    await until(lambda: consumer.health().get("retrying", {}).get("t", {}).get("attempts", 0) > 2)
-    await consumer.close()
-    await loop
-    assert 120 in sink.finished
-    assert not any("HandlerTimeoutError" in line for line in logbook.lines())
-    logbook.expect("writing its dead letter failed")
-    logbook.allow(WRITTEN)
     logbook.allow("TOPIC_AUTHORIZATION_FAILED")
 
 
