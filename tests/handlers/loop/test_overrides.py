@@ -4,7 +4,7 @@ import pytest
 from tornado import concurrent, gen
 
 import kiel
-from tests.support.clients import GROUP, connected
+from tests.support.clients import GROUP, connected, member_of
 from tests.support.loop import on_loop
 from tests.support.loop_handlers import Handler, committed_offset, failing_at, shut_down, slow_from
 from tests.support.own_group import OwnOffsetsConsumer
@@ -230,6 +230,67 @@ def test_deduplicated_batch_loses_no_record(cluster, logbook, is_slow):
     yield [consumer.close(), loop]
     assert handler.finished == [each for each in range(1000) if each % 3]
     logbook.allow("t[0] at offset 500")
+
+
+@pytest.mark.parametrize("batch", [False, True])
+@pytest.mark.parametrize("incident", ["rejection", "error", "pause", "rebalance"])
+@on_loop()
+def test_deduplicating_override_drops_no_record_that_the_loop_gave_back(cluster, logbook, batch, incident):
+    seen = set()
+    calls = []
+    finished = []
+
+    def deduplicate(values):
+        new = [each for each in values if each not in seen]
+        seen.update(values)
+        return new
+
+    def handle(argument):
+        values = argument if batch else [argument]
+        calls.extend(values)
+        if 500 in values and incident == "rejection":
+            raise kiel.Reject("invalid")
+        if 500 in values and not has_ended.done():
+            raise OSError("the database is unavailable")
+        finished.extend(values)
+
+    has_ended = concurrent.Future()
+    consumer = yield member_with(cluster, deduplicate)
+    loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch)
+    yield until(lambda: 500 in calls)
+    if incident == "pause":
+        consumer.pause("t")
+        yield gen.sleep(2)
+        consumer.resume("t")
+    elif incident == "rebalance":
+        other = yield member_of(cluster)
+        yield other.wait_until_ready()
+        yield other.close()
+    yield gen.sleep(3)
+    has_ended.set_result(None)
+    yield cluster.caught_up(GROUP, "t")
+    yield [consumer.close(), loop]
+    if incident == "rejection":
+        assert cluster.values("dlq.g.t") == [500]
+        finished.insert(500, 500)
+    assert finished == list(range(1000))
+    logbook.expect("dead-letter topic" if incident == "rejection" else "the database is unavailable")
+    assert len(logbook.expect("Subclass.consume() has omitted redelivered records")) == 1
+
+
+@on_loop()
+def test_override_filters_a_retried_record_again_once_it_is_finished(cluster, logbook):
+    omitted = set()
+    consumer = yield member_with(cluster, lambda values: [each for each in values if each not in omitted])
+    handler = failing_at(500, times=1)
+    loop = kiel.consume_until_closed(consumer, "t", handler)
+    yield cluster.caught_up(GROUP, "t")
+    omitted.update(range(999))
+    consumer.seek("t", 0, 0)
+    yield until(lambda: handler.finished.count(999) == 2)
+    yield [consumer.close(), loop]
+    assert handler.finished == [*range(1000), 999]
+    logbook.expect("t[0] at offset 500")
 
 
 @pytest.mark.parametrize("convert", [str, lambda value: value])
