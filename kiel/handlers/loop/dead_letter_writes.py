@@ -16,6 +16,7 @@ from kiel.consuming.fetching.partition_hold import PartitionHold
 from kiel.handlers.failures.callback_results import error_of
 from kiel.handlers.failures.events import summarize
 from kiel.handlers.loop.failures import Failures, UnfinishedRejectionError, describe, log
+from kiel.handlers.loop.loop_state import DRAINING, LoopState
 from kiel.runtime import clock
 from kiel.runtime.log_once import INTERVAL_SECONDS, LogOnce
 lazy from kiel.clients.consumer import BaseConsumer
@@ -25,6 +26,9 @@ lazy from kiel.protocol.records import Record
 
 # The whole loop waits this long for its dead letters. While one has taken longer, it waits for no other.
 WAIT_SECONDS = 0.5
+
+# A rebalance or a graceful shutdown waits this long for one, because the next owner would write it again.
+DRAIN_SECONDS = 5.0
 
 FAILED = "the record was rejected (%s), but %s failed: %s"
 
@@ -44,12 +48,13 @@ class _Write(NamedTuple):
 class DeadLetterWrites:
     """``unfinished`` is the write for the current batch's rejected record, or None."""
 
-    def __init__(self, consumer: BaseConsumer[Any], failures: Failures) -> None:
+    def __init__(self, consumer: BaseConsumer[Any], failures: Failures, state: LoopState) -> None:
         self._io_loop = consumer.loop
         self._assignment = internal_api.assignment(consumer)
         self.fetcher = self._assignment.fetcher
         self._dead_letters = self.fetcher.holds.dead_letters
         self._failures = failures
+        self._state = state
         self.unfinished: _Write | None = None
         self._holds: dict[_Hold, clock.Alarm] = {}
         self._warnings = LogOnce(log, INTERVAL_SECONDS)
@@ -84,9 +89,12 @@ class DeadLetterWrites:
         self._failures.add_rejected(is_dead_lettered=True)
 
     async def _wait_in_place(self, batch: LoopBatch, write: _Write, began: float) -> None:
-        """Keep the whole loop waiting if the batch cannot be given back."""
+        """Keep the whole loop waiting if the batch cannot be given back, or is its last one."""
         try:
-            while batch.is_running and _must_be_kept(batch) and not write.task.done():
+            while batch.is_running and not write.task.done():
+                is_draining = self._state.phase == DRAINING and clock.now() < began + DRAIN_SECONDS
+                if not (is_draining or _must_be_kept(batch)):
+                    return
                 if clock.now() >= began + SLOW_SECONDS:
                     self._report(write, began)
                 await asyncio.wait([write.task], timeout=WAIT_SECONDS)
@@ -137,6 +145,10 @@ class DeadLetterWrites:
         if taken is not None and tp in taken.first:
             return False
         return bool(reader.progress.rewind_offset(offset) <= reader.position)
+
+    def awaited_partitions(self) -> set[int]:
+        """Return the held partitions that a rebalance or a graceful shutdown waits for."""
+        return {hold.write.partition for hold in self._holds if clock.now() < hold.since + DRAIN_SECONDS}
 
     def hold_ended(self, hold: _Hold) -> None:
         self._holds.pop(hold).stop()

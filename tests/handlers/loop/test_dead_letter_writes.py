@@ -8,7 +8,7 @@ import kiel
 from kiel.runtime import clock
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import GROUP, connected, member_of
-from tests.support.loop_handlers import committed_offset
+from tests.support.loop_handlers import committed_offset, shut_down
 from tests.support.own_group import OwnOffsetsConsumer
 from tests.support.waiting import until
 
@@ -88,6 +88,51 @@ async def test_slow_dead_letters_hold_only_their_partitions_and_are_no_failures(
     assert len(logbook.expect("waiting for Kafka")) == 1
     logbook.expect(WRITTEN)
     logbook.allow("NOT_ENOUGH_REPLICAS")
+
+
+@pytest.mark.parametrize("seconds", [0.1, 1])
+@pytest.mark.parametrize("change", ["rebalance", "shutdown"])
+@async_test
+async def test_graceful_change_waits_for_a_slow_dead_letter(cluster, logbook, change, seconds):
+    fill(cluster, 3)
+    delay_writes(cluster)
+    consumer = await member_of(cluster, heartbeat_interval_ms=100)
+    sink = Sink([1])
+    loop = kiel.consume_until_closed(consumer, "t", sink)
+    await until(lambda: sink.rejected)
+    asyncio.get_running_loop().call_later(3, cluster.clear_errors, "produce")
+    await asyncio.sleep(seconds)
+    if change == "shutdown":
+        await shut_down(consumer, loop)
+        assert await committed_offset(cluster) == 2
+    else:
+        revoked = []
+        consumer.pre_rebalance_callback = lambda *_: revoked.append(cluster.values(DLQ))
+        other = await member_of(cluster)
+        other_loop = kiel.consume_until_closed(other, "t", sink)
+        await finish(cluster, other, other_loop)
+        await finish(cluster, consumer, loop)
+        assert revoked[0] == [1]
+    assert cluster.values(DLQ) == sink.rejected == [1]
+    logbook.expect(WRITTEN)
+    logbook.allow("NOT_ENOUGH_REPLICAS")
+
+
+@async_test
+async def test_shutdown_does_not_wait_for_a_dead_letter_outage(cluster, logbook):
+    fill(cluster, 3)
+    delay_writes(cluster)
+    consumer = await member_of(cluster)
+    sink = Sink([1])
+    loop = kiel.consume_until_closed(consumer, "t", sink)
+    await until(lambda: sink.rejected)
+    began = clock.now()
+    await asyncio.sleep(1)
+    await shut_down(consumer, loop)
+    assert clock.now() - began < 7
+    assert await committed_offset(cluster) == 1
+    logbook.allow("NOT_ENOUGH_REPLICAS")
+    logbook.allow("not acknowledged")
 
 
 @each_mode
