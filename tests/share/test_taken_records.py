@@ -36,6 +36,24 @@ async def test_rest_of_partial_pass_keeps_its_locks(queue, logbook, order):
 
 
 @scenario()
+async def test_rest_is_delivered_after_break_out_of_asynchronous_generator(queue, logbook):
+    async def each_of(batch):
+        for record in batch:
+            yield record
+
+    async def values_of(batch):
+        async for record in each_of(batch):
+            yield record.value
+
+    consumer = await filled(queue)
+    async for value in values_of(await next_records(consumer)):
+        if value == 1:
+            break
+    assert await consumer.consume() == [2, 3, 4, 5]
+    logbook.expect("the last 4 records")
+
+
+@scenario()
 async def test_rejected_record_is_not_delivered_with_the_rest(queue, logbook):
     consumer = await filled(queue)
     records = await next_records(consumer)

@@ -78,6 +78,27 @@ async def test_next_call_delivers_rest_of_partial_pass(logbook, topic):
     assert "last 6 records" in warning and "acknowledge(topic)" in warning
 
 
+@pytest.mark.parametrize("depth", [1, 2, 3])
+@pytest.mark.parametrize("timeout_ms", [0, LONG_MS])
+@async_test
+async def test_next_call_delivers_rest_after_break_out_of_asynchronous_generator(logbook, depth, timeout_ms):
+    async def each_of(batch, depth):
+        if depth == 1:
+            for value in batch:
+                yield value
+        else:
+            async for value in each_of(batch, depth - 1):
+                yield value
+
+    async with member() as group:
+        async for value in each_of(await group.batch(), depth):
+            if value == 3:
+                break
+        assert await group.consumer.consume("t", timeout_ms=timeout_ms) == ALL[4:]
+    assert group.committed == 4
+    logbook.expect(STOPPED_LOOP)
+
+
 @async_test
 async def test_rest_of_stopped_loop_does_not_wait_for_a_long_poll(logbook):
     async with member(max_wait_time=5000) as group:
@@ -354,6 +375,17 @@ async def test_batch_that_only_compiled_code_sees_behind_wrapper_is_refused():
         with pytest.raises(kiel.UsageError, match="`if batch:`"):
             await group.wrapped()
         assert await group.wrapped() == ALL
+
+
+@async_test
+async def test_kept_lists_that_only_compiled_code_sees_are_not_repeated_silently(logbook):
+    async with member() as group:
+        kept = []
+        for _ in range(8):
+            kept.append(await group.wrapped())
+            msgspec.json.encode(kept[-1])
+            await asyncio.sleep(1)
+    assert len(logbook.expect("`if batch:`")) == 1
 
 
 @async_test
