@@ -117,8 +117,11 @@ def test_second_worker_resumes_from_committed_offsets_on_real_kafka(kafka):
             values = [b'{"number": %d}' % number for number in range(300)]
             # Invalid orders, two of them with an escape sequence that would clear a terminal
             values[5:8] = b'{"number": "\\u001b[2J"}', b"\x1b[2J", b"null"
-            await producer.produce_many(topic, values)
+            # The warning is rate-limited for each type of error, so this order must be the first that is refused.
+            await producer.produce(topic, values.pop(5))
             first = start()
+            await first.until(lambda: "dead-letter topic: " in first.log())
+            await producer.produce_many(topic, values)
             await first.until(lambda: first.charged > 20)
             output = first.shut_down(signal.SIGTERM)
             assert 20 < first.charged <= 290
@@ -142,8 +145,7 @@ def test_second_worker_resumes_from_committed_offsets_on_real_kafka(kafka):
         for worker in workers:
             worker.close()
     dead_lettered = [line for line in output if "dead-letter topic: " in line]
-    # The warning is rate-limited for each type of error.
-    assert any("refused: '" in line for line in dead_lettered)
+    assert "refused: 'invalid order number: \\x1b[2J'" in dead_lettered[0]
     assert any("DeserializationError" in line for line in dead_lettered)
     assert all(line.isprintable() for line in output)
     # The other lines belong to tracebacks.
