@@ -563,6 +563,28 @@ async def test_only_the_first_replay_needs_a_running_member(service, impatient_c
 
 
 @async_test
+async def test_replay_outlasts_members_that_cannot_read_it(service):
+    """The group's old offset lets the command write, so the records must wait for a member that reads them."""
+    await service.start()
+    await replay(service.cluster.brokers, DLQ)
+    await service.cluster.caught_up(GROUP, REPLAYS)
+    await service.stop()
+    own_loop = await member_of(service.cluster)
+    await service.fix()
+    assert await own_loop.consume("t") == []
+    await own_loop.close()
+    assert (await service.committed())[REPLAYS] == 2
+    async with kiel.Admin(service.cluster.brokers) as admin:
+        assert (await admin.describe_configs("topic", REPLAYS))[REPLAYS]["retention.ms"].value == "-1"
+
+    service.consumer = await member_of(service.cluster)
+    service.start_loop()
+    await service.cluster.caught_up(GROUP, REPLAYS)
+    await service.stop()
+    assert service.calls == ["bad1", "bad2"]
+
+
+@async_test
 async def test_offset_of_a_deleted_replay_topic_skips_no_record(service, impatient_command):
     """Offsets in ZooKeeper outlast their topic."""
     await service.start()
