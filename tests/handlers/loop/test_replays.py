@@ -604,6 +604,19 @@ async def test_offset_of_a_deleted_replay_topic_skips_no_record(service, impatie
 
 
 @async_test
+async def test_commit_omits_a_deleted_replay_topic(service, logbook):
+    await service.start(autocommit=False)
+    await service.fix()
+    await until(lambda: len(service.finished) == 4)
+    async with kiel.Admin(service.cluster.brokers) as admin:
+        await admin.delete_topics([REPLAYS])
+    await service.consumer.commit_offsets()
+    await service.stop()
+    assert await service.committed() == {"t": 4}
+    logbook.allow("consuming topic %s failed" % REPLAYS)
+
+
+@async_test
 async def test_replay_offsets_are_recommitted(service):
     await service.start(offset_refresh_ms=1000)
     await service.fix()
