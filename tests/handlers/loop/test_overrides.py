@@ -275,7 +275,9 @@ def test_deduplicating_override_drops_no_record_that_the_loop_gave_back(cluster,
         finished.insert(500, 500)
     assert finished == list(range(1000))
     logbook.expect("dead-letter topic" if incident == "rejection" else "the database is unavailable")
-    assert len(logbook.expect("Subclass.consume() has omitted redelivered records")) == 1
+    # Without `batch`, a rejection gives nothing back.
+    if batch or incident != "rejection":
+        assert len(logbook.expect("Subclass.consume() has omitted redelivered records")) == 1
 
 
 @on_loop()
