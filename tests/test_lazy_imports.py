@@ -192,16 +192,11 @@ def test_import_loads_no_client_and_no_event_loop() -> None:
     [
         ("Producer", {"kiel.clients.consumer", "kiel.clients.admin", "kiel.sasl.oauth", "kazoo", "tempfile"}),
         ("SingleConsumer", {"kiel.clients.producer", "kiel.clients.group", "kiel.clients.admin", "kazoo"}),
-        ("ManagedConsumer", {"kiel.clients.admin", "kazoo"}),
+        ("ManagedConsumer", {"kiel.clients.producer", "kiel.clients.admin", "kazoo"}),
     ],
 )
 def test_client_does_not_load_unrelated_ones(client: str, unused: set[str]) -> None:
     assert loaded_by(f"kiel.{client}") & unused == set()
-
-
-@pytest.mark.parametrize("client", ["ManagedConsumer", "GroupedConsumer", "ShareConsumer"])
-def test_group_member_loads_the_producer_of_its_dead_letters(client: str) -> None:
-    assert "kiel.clients.producer" in loaded_by(f"kiel.{client}")
 
 
 @pytest.mark.parametrize(
@@ -417,3 +412,32 @@ def test_failing_handler_imports_nothing_after_the_start(kiel_cluster, kiel_zook
     """
     assert imports_during(source, kiel_cluster, kiel_zookeeper) == []
     assert "rejected" in kiel_cluster.values("dlq.billing.orders")
+
+
+DEAD_LETTERING = {
+    "ManagedConsumer": 'kiel.ManagedConsumer(BROKERS, "billing", ["orders"], **options)',
+    "ShareConsumer": 'kiel.ShareConsumer(BROKERS, "billing", ["orders"], **options)',
+    "subclass": 'OwnOffsetsConsumer(BROKERS, "billing", auto_offset_reset="earliest", **options)',
+}
+
+
+@pytest.mark.parametrize("kind", DEAD_LETTERING)
+def test_first_dead_letter_imports_nothing(kiel_cluster, kiel_zookeeper, kind) -> None:
+    kiel_cluster.create_topic("orders", 2)
+    source = f"""
+        {"from tests.support.own_group import OwnOffsetsConsumer" if kind == "subclass" else ""}
+
+        def refuse(value):
+            raise ValueError("invalid")
+
+        async def main():
+            options = dict(deserializer=refuse, on_error="dead-letter")
+            async with {DEAD_LETTERING[kind]} as consumer:
+                consumer.assigned = dict(orders=[0, 1])
+                start_counting()
+                restart_brokers()
+                while consumer.metrics()["dead_lettered"].get("orders", 0) < 2:
+                    await consumer.consume("orders")
+    """
+    assert imports_during(source, kiel_cluster, kiel_zookeeper) == []
+    assert kiel_cluster.values("dlq.billing.orders") == ["last", "last"]
