@@ -441,3 +441,7 @@ def test_first_dead_letter_imports_nothing(kiel_cluster, kiel_zookeeper, kind) -
     """
     assert imports_during(source, kiel_cluster, kiel_zookeeper) == []
     assert kiel_cluster.values("dlq.billing.orders") == ["last", "last"]
+
+
+def test_loop_loads_the_reader_of_its_replays() -> None:
+    assert "kiel.handlers.loop.replay_reader" in loaded_by("kiel.consume_until_closed")
