@@ -27,6 +27,8 @@ async def test_consumer_of_one_topic_needs_no_topics_argument():
             async with producer.transaction(consumer):
                 await read_one(consumer, topic)
         assert committed_offsets(cluster) == [{("in", 0): 1}, {("in", 0): 2}]
+        await producer.close()
+        await consumer.close()
 
 
 @on_asyncio
@@ -38,3 +40,5 @@ async def test_consumer_of_two_topics_needs_the_topics_argument():
             await read_one(consumer, topic)
         with pytest.raises(exc.UsageError, match="cannot tell which batches of a, any topic"):
             await producer.transaction(consumer).begin()
+        await producer.close()
+        await consumer.close()
