@@ -187,7 +187,9 @@ def _first(racing, seconds):
 def until_set(event, seconds):
     """Return a Future that waits at most `seconds` for an asyncio.Event with no other waiter, then clears it."""
     loop = ioloop.IOLoop.current()
-    timer, waiting = loop.call_later(seconds, event.set), gen.convert_yielded(event.wait())
+    timer = loop.call_later(seconds, event.set)
+    # An eager task would be done before `finish` has cleared the event, so a loop around this call would never yield.
+    waiting = asyncio.create_task(event.wait(), eager_start=False)
 
     def finish(_):
         loop.remove_timeout(timer)

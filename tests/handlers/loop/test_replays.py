@@ -109,6 +109,16 @@ async def test_handler_gets_the_original_record_once(service):
 
 
 @async_test
+async def test_replay_does_not_block_an_event_loop_with_eager_tasks(service):
+    asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+    await service.start()
+    await service.fix()
+    await service.cluster.caught_up(GROUP, REPLAYS)
+    await service.stop()
+    assert service.finished[2:] == service.rejected
+
+
+@async_test
 async def test_original_record_restores_a_dead_letter(service):
     await service.start()
     await service.stop()
