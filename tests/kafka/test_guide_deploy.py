@@ -20,8 +20,13 @@ CURRENT = earlier_version.on_python_3(cache.ROOT)
 @pytest.mark.parametrize("kind", ["defaults", "guide"])
 @pytest.mark.parametrize(
     "commit",
-    [earlier_version.RELEASE_0_11, earlier_version.RELEASE_0_13, earlier_version.PREVIOUS_RELEASE],
-    ids=["0.11", "0.13", "previous"],
+    [
+        earlier_version.RELEASE_0_11,
+        earlier_version.RELEASE_0_13,
+        earlier_version.RELEASE_0_20,
+        earlier_version.PREVIOUS_RELEASE,
+    ],
+    ids=["0.11", "0.13", "0.20", "previous"],
 )
 @on_loop(timeout=380)
 def test_upgrade_deploy_and_rollback_handle_each_record_once(kafka, zookeeper, tmpdir, record_property, commit, kind):
