@@ -8,6 +8,7 @@ import logging
 import multiprocessing
 import os
 import sys
+import textwrap
 import time
 
 from tests.simulation import report, situations
@@ -19,6 +20,8 @@ from tests.simulation.settings import choose
 from tests.simulation.workloads import WORKLOADS
 
 LISTED_SEEDS = 8
+# --cover selects this many seeds for each check and situation, because a change to a client can shift one of them.
+COVERING_SEEDS = 2
 
 Result = collections.namedtuple("Result", "seed workload kinds applied_checks situations report digest cpu_seconds")
 
@@ -51,6 +54,10 @@ def parse_arguments():
     parser.add_argument("-x", "--exit-first", action="store_true", help="stop at the first failing seed")
     parser.add_argument("--coverage", action="store_true", help="count seeds per workload, check and situation")
     parser.add_argument("--require-all-checks", action="store_true", help="fail if no seed has a check or situation")
+    parser.add_argument(
+        "--stop-after", type=int, metavar="N", help="after N seeds, stop once every check and situation has a seed"
+    )
+    parser.add_argument("--cover", action="store_true", help="list a few seeds that reach every check and situation")
     parser.add_argument("--situation", metavar="TEXT", help="list the seeds that reach situations with this text")
     parser.add_argument("--digests", action="store_true", help="print a fingerprint of each history")
     return parser.parse_args()
@@ -119,6 +126,18 @@ def gaps(results):
     return unapplied + [f"in no seed {name}" for name in situations.SITUATIONS if not seeds_with(name, results)]
 
 
+def cover(results):
+    """Return cheap seeds that reach each check and situation COVERING_SEEDS times, or as often as all seeds do."""
+    remaining = {result.seed: {*result.applied_checks, *result.situations} for result in results}
+    seconds = {result.seed: result.cpu_seconds for result in results}
+    needed = collections.Counter(dict.fromkeys(set().union(*remaining.values()), COVERING_SEEDS))
+    chosen = []
+    while gains := {seed: count for seed, names in remaining.items() if (count := len(names & needed.keys()))}:
+        chosen.append(max(gains, key=lambda seed: gains[seed] / seconds[seed]))
+        needed -= collections.Counter(remaining.pop(chosen[-1]))
+    return sorted(chosen)
+
+
 def main():
     arguments = parse_arguments()
     if os.environ.get("PYTHONHASHSEED") != HASH_SEED:
@@ -132,6 +151,8 @@ def main():
             print(report.format_line(result.seed, choose(result.seed), result.kinds), flush=True)
         if result.kinds and arguments.exit_first:
             break
+        if arguments.stop_after and len(results) >= arguments.stop_after and not gaps(results):
+            break
     reports = [result.report for result in results if result.report]
     if reports and (arguments.first_history or len(arguments.seeds) == 1):
         print(reports[0], end="\n\n")
@@ -139,6 +160,8 @@ def main():
         print(f"seed {result.seed} digest {result.digest}")
     if arguments.coverage:
         print_coverage(results)
+    if arguments.cover:
+        print(textwrap.indent(textwrap.fill(" ".join(map(str, cover(results))), 116), "    "))
     for name in situations.SITUATIONS if arguments.situation else ():
         if arguments.situation in name:
             print(f"{name}: seeds {' '.join(map(str, seeds_with(name, results)))}")

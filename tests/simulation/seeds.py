@@ -39,11 +39,25 @@ _ENDS = {
 }
 _DEFAULT_END = 421
 SOAK_SEED_COUNT = 10000
+# Two of these quick seeds reach each check and situation. Seeds shift with the code, and CI then has to run more of
+# the others. To renew the list, run: python -m tests.simulation quick --cover -j 2
+_COVERING = """
+    4 7 8 9 10 11 12 13 14 15 18 19 20 21 22 23 26 27 29 30 32 34 35 36 37 38 39 41 42 46 47 48 49 50 52 53 54 57 58 59
+    60 61 62 63 64 65 67 68 69 72 74 75 76 77 80 82 83 88 90 91 92 93 97 98 99 101 103 104 105 106 108 110 111 112 113
+    114 115 119 120 124 125 127 128 129 130 138 144 149 205 221 226 234 286 328 457 520 529 566 652 799 837 932 1177
+    1184 1711 1937 2352
+"""
+
+
+def first_seeds():
+    """Return the quick seeds that CI always runs."""
+    return sorted({*sample_seeds(2), *map(int, _COVERING.split())})
 
 
 def quick_seeds():
-    first = [seed for seed in range(1, max(_ENDS.values())) if seed < _ENDS.get(choose(seed).workload, _DEFAULT_END)]
-    return first + _PAUSES + [int(each) for each in ONCE_FAILED.split()]
+    """Return the quick seeds, starting with ``first_seeds()``."""
+    ranges = [seed for seed in range(1, max(_ENDS.values())) if seed < _ENDS.get(choose(seed).workload, _DEFAULT_END)]
+    return list(dict.fromkeys([*first_seeds(), *ranges, *_PAUSES, *map(int, ONCE_FAILED.split())]))
 
 
 def sample_seeds(count):

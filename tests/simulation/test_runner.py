@@ -9,7 +9,7 @@ import socket
 
 import pytest
 
-from tests.simulation import report, runner, situations, virtual_loop
+from tests.simulation import command_line, report, runner, situations, virtual_loop
 from tests.simulation.command import run_simulation
 from tests.simulation.process import supervise
 from tests.simulation.seeds import sample_seeds
@@ -32,11 +32,19 @@ def test_seed_has_same_history_regardless_of_process_and_earlier_seeds():
 
 def test_run_fails_if_no_seed_reaches_a_check_or_a_situation():
     seed = next(seed for seed in itertools.count(1) if choose(seed).workload == "single")
-    finished = run_simulation(seed, "--require-all-checks")
+    finished = run_simulation(f"{seed},{seed}", "--require-all-checks", "--stop-after", 1)
     assert finished.returncode == 1
     assert "\nonly_the_owner_commits applied to no seed\n" in finished.stdout
-    assert "\nin no seed a batch was sent while another of its partition was in flight\n" in finished.stdout
-    assert "\n0 of 1 seeds failed" in finished.stdout
+    assert "\nin no seed a batch was sent" in finished.stdout
+    assert "\n0 of 2 seeds failed" in finished.stdout
+
+
+def test_cover_selects_the_two_cheapest_seeds_of_each_check_and_situation():
+    def result(seed, checks, reached, cpu_seconds):
+        return command_line.Result(seed, "single", [], checks, reached, None, None, cpu_seconds)
+
+    common = [result(seed, {"check"}, {"common"}, cpu_seconds=seed) for seed in (1, 2, 3)]
+    assert command_line.cover([*common, result(4, set(), {"rare"}, cpu_seconds=9)]) == [1, 2, 4]
 
 
 @pytest.mark.soak

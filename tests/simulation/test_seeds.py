@@ -5,11 +5,11 @@ import os
 import pytest
 
 from tests.simulation.command import run_simulation
-from tests.simulation.seeds import SOAK_SEED_COUNT, current_commit, quick_seeds, sample_seeds, soak_seeds
+from tests.simulation.seeds import SOAK_SEED_COUNT, current_commit, first_seeds, quick_seeds, sample_seeds, soak_seeds
 from tests.simulation.workloads import WORKLOADS
 
 SEEDS_PER_TEST = 1000
-# make test runs these workloads, and make check all of them. make test-slow has their seeds among the quick ones.
+# make test runs these workloads, and make check all of them. make test-slow has their seeds among the first ones.
 SAMPLED = ("produce", "group", "grouped", "single")
 CASES = [pytest.param(each, marks=pytest.mark.sample) if each in SAMPLED else each for each in WORKLOADS]
 
@@ -18,6 +18,7 @@ def check_seeds(*arguments):
     finished = run_simulation("--first-history", *arguments)
     if finished.returncode:
         pytest.fail(finished.stdout, pytrace=False)
+    return finished.stdout.splitlines()[-1]
 
 
 @pytest.mark.timeout(600)
@@ -30,13 +31,21 @@ def test_delivery_guarantees_hold_for_a_few_seeds_of_each_workload(workload):
 # the next group behind a worker's last two tests.
 @pytest.mark.slow
 @pytest.mark.timeout(2400)
-def test_delivery_guarantees_hold_under_random_faults():
+def test_delivery_guarantees_hold_under_random_faults(record_property):
+    count = len(first_seeds())
+    summary = check_seeds("quick", "--require-all-checks", "--stop-after", count)
+    record_property("figures", f"Simulation: {summary}. If far more than {count} ran, renew _COVERING in seeds.py.")
+
+
+@pytest.mark.release
+@pytest.mark.timeout(2400)
+def test_delivery_guarantees_hold_for_all_quick_seeds():
     check_seeds("quick", "--require-all-checks")
 
 
 @pytest.mark.slow
-def test_quick_seeds_include_the_few_seeds_of_each_workload():
-    assert set(sample_seeds(2)) <= set(quick_seeds())
+def test_quick_seeds_start_with_the_few_seeds_of_each_workload():
+    assert set(sample_seeds(2)) <= set(quick_seeds()[: len(first_seeds())])
 
 
 @pytest.mark.slow
