@@ -34,7 +34,7 @@ COMPILED := tests/protocol tests/consuming/partitions/test_partition.py tests/co
 WITHOUT_COMPILER = $(if $(CI)$(shell find kiel -name 'compiled.*.so'),,KIEL_PURE=1)
 # Many tests wait for sockets or servers, so there are more workers than cores.
 PYTEST = $(WITHOUT_COMPILER) $(VENV)/bin/pytest -n 4 --dist loadgroup --no-loadscope-reorder --durations 25
-# test-slow runs the tests that are not in the sample.
+# test-slow runs the tests that are not in the sample, except the variants that tests/support/variants.py selects.
 test: test-setup
 	$(PYTEST) -m "sample and not (release or soak)"
 
@@ -56,17 +56,17 @@ test-all:
 	$(MAKE) --jobs 2 lint docs
 	$(MAKE) test-installed test-slow test-modes
 
-# The quick seeds include those of this test.
+# The simulation's first seeds include those of this test.
 FEW_SEEDS := tests/simulation/test_seeds.py::test_delivery_guarantees_hold_for_a_few_seeds_of_each_workload
 test-slow: test-setup
 	KIEL_PURE=1 $(VENV)/bin/pytest -n 2 --durations 10 -m "not (kafka or release or soak)" $(COMPILED)
-	$(PYTEST) -m "not (sample or release or soak)" --deselect $(FEW_SEEDS)
+	$(PYTEST) -m "not (sample or variant or release or soak)" --deselect $(FEW_SEEDS)
 
-# tests/support/modes.py selects the tests of each mode. Two processes run at a time, each with its own servers.
+# tests/support/modes.py selects the tests of each mode. The modes run concurrently, each with its own servers.
 MODES := test-lazy-imports test-eager-tasks test-uvloop
 .PHONY: $(MODES)
 test-modes: test-setup
-	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync $(MODES)
+	@$(MAKE) --no-print-directory --jobs 3 --keep-going --output-sync $(MODES)
 
 test-lazy-imports: export PYTHON_LAZY_IMPORTS := all
 # pytest's import hook for assertions fails under lazy imports.
@@ -82,7 +82,7 @@ test-installed: $(TOOLS)/stamp
 # What CI leaves out, except the soak tests. Run it after a change to the protocol or the packaging.
 # The upgrade tests find or install the earlier releases' interpreter: see tests/support/earlier_version.py.
 test-release: test-setup $(TOOLS)/stamp
-	$(PYTEST) -m "release and not soak"
+	$(PYTEST) -m "(release or variant) and not soak"
 
 # Imitates macOS on Linux.
 test-macos: test-setup

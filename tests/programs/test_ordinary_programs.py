@@ -109,14 +109,14 @@ def pairs(rows):
 
 
 def cases():
-    """CI runs every row of GroupedConsumer, and the first row of each other consumer."""
+    """CI runs the first row of each consumer and of each loop."""
     seen = set()
     for row in ROWS + SEVERAL_TOPICS_ROWS + FETCH_INTERVAL_ROWS + HANDLERS_ROWS:
-        if row.consumer.startswith("grouped") or row.consumer not in seen:
+        if not {row.consumer, row.loop} <= seen:
             yield row
         else:
             yield pytest.param(row, marks=pytest.mark.release)
-        seen.add(row.consumer)
+        seen.update([row.consumer, row.loop])
 
 
 @pytest.fixture(scope="module")
