@@ -145,7 +145,7 @@ def test_colliding_dead_letter_topic_name_raises_configuration_error(kafka, name
 
 
 @pytest.mark.parametrize("secured_kafka", ["4.4.0"], indirect=True)
-@pytest.mark.parametrize("missing", ["Create", "Alter", "Read", "Write"])
+@pytest.mark.parametrize("missing", ["Create", "Alter", "Read"])
 def test_authorization_error_names_missing_retry_topic_permission(secured_kafka, name, logbook, missing):
     kafka = secured_kafka
     retries = name + "-retry-10ms"

@@ -31,10 +31,6 @@ lazy from kiel.producing.producer_interface import RecordMetadata
 
 log = escaping.logger(__name__)
 
-# process() ends after a topic that accepts no record has refused a write this often.
-# A new ACL or topic config takes a moment to reach every broker.
-MAX_REFUSALS = 3
-
 # A key counts as failing once a dead letter or retry-topic write has taken this long. If it did at once, other keys
 # would overtake a busy key with occasional rejections further than the commit metadata can list.
 STALL_SECONDS = 1.0
@@ -162,7 +158,6 @@ class FailurePolicy:
     async def _handle(self, task: Task, error: BaseException | None, delay: int | None, setting: str) -> None:
         is_write = delay is not None or self._actions[setting] == DEAD_LETTER
         attempt = 0
-        refusals = 0
         refused: RefusedRecordError | None = None
         topic = task.record.topic
         what = "group %s: %s" % (self._context.group_name, events.origin(task))
@@ -187,14 +182,11 @@ class FailurePolicy:
                     # The record can still succeed when the outage ends.
                     self._tracker.keep(task, clock.now())
                     return self._context.start_soon()
-                fatal = _refusal(failure, what, setting) if is_write else None
+                refusal = _refusal(failure, setting) if is_write else None
                 attempt = attempt + 1
-                refusals = refusals + (fatal is not None)
-                if fatal is not None and refusals >= MAX_REFUSALS:
-                    return self._end_with(task, fatal)
                 pause = self._context.options.backoff(attempt)
-                if refused is not None:
-                    self._refused(task, refused, pause, what)
+                if refusal is not None:
+                    self._refused(task, refusal, pause, what)
                 else:
                     advice = operator_skips.advice(self._context, task, failure)
                     detail = "%s, for %s%s" % (describe(failure), events.origin(task), advice)
@@ -281,22 +273,17 @@ class FailurePolicy:
         return futures.shielded(work)
 
 
-def _refusal(failure: Exception, what: str, setting: str) -> Exception | None:
-    """Return the error to raise for a topic that accepts no record without an operator, or None for any other."""
-    if isinstance(failure, (AuthorizationError, ConfigurationError)):
+def _refusal(failure: Exception, setting: str) -> Exception | None:
+    """Return an error with the remedy if only an operator can make the write succeed, and otherwise None."""
+    if isinstance(failure, (RefusedRecordError, AuthorizationError, ConfigurationError)):
         return failure
     cause = getattr(failure, "cause", failure)
-    topic = getattr(failure, "topic", None)
-    text = "%s cannot be written to topic %s and stays uncommitted; " % (what, topic)
-    error: Exception
+    text = "topic %s refuses the record; " % getattr(failure, "topic", None)
     if isinstance(cause, AuthorizationError):
-        error = AuthorizationError(cause.code, cause.name, False, text=text + "grant the Write permission on it")
-    elif getattr(cause, "name", None) in RECORD_ERRORS:
-        error = ConfigurationError(text + "check the topic's configs, or change %s (%s)" % (setting, cause))
-    else:
-        return None
-    error.__cause__ = failure
-    return error
+        return AuthorizationError(cause.code, cause.name, False, text=text + "grant the Write permission on it")
+    if getattr(cause, "name", None) in RECORD_ERRORS:
+        return ConfigurationError(text + "check the topic's configs, or change %s (%s)" % (setting, cause))
+    return None
 
 
 async def _ended(setting: str, result: Awaitable[None]) -> None:

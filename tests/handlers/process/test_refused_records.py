@@ -180,6 +180,39 @@ def test_record_that_is_refused_for_its_contents_does_not_end_process(cluster, l
     logbook.expect("failed and was sent")
 
 
+@with_and_without_transactions
+@pytest.mark.parametrize("topic", [DEAD, RETRY])
+@pytest.mark.parametrize(
+    ("error", "remedy"),
+    [("TOPIC_AUTHORIZATION_FAILED", "grant the Write permission"), ("INVALID_TIMESTAMP", "check the topic's configs")],
+)
+def test_process_outlasts_a_topic_that_refuses_every_write(cluster, logbook, error, remedy, topic, transactional_id):
+    cluster.produce("orders", LARGE, key="a")
+    cluster.produce("orders", "next", key="a")
+
+    async def scenario():
+        cluster.push_errors("produce", [error] * 1000)
+        billing = Billing(cluster, transactional_id, **({"retry_later_ms": 10} if topic == RETRY else {}))
+        await until(lambda: billing.running.done() or (billing.errors and billing.errors[0]["seconds"] > 3))
+        assert not billing.running.done()
+        if transactional_id is None:
+            # Otherwise each refusal aborts a transaction, which readiness reports as a failing commit.
+            assert problems(billing.consumer, stuck_ms=1000) == []
+        assert billing.handled == [] and await total_committed(cluster.brokers) == 0
+
+        cluster.clear_errors("produce")
+        await until(lambda: "next" in billing.handled and not billing.errors)
+        await billing.close()
+        assert await total_committed(cluster.brokers) == 2
+
+    asyncio.run(scenario())
+    assert cluster.values(topic)[0] == LARGE
+    assert "topic %s refuses the record; %s" % (topic, remedy) in logbook.expect("stays uncommitted")[0]
+    logbook.expect("failed and was sent")
+    logbook.allow(error)
+    logbook.allow("transaction")
+
+
 @pytest.mark.parametrize("ending", ["close", "cancel"])
 def test_refused_record_is_redelivered_after_process_ends(cluster, logbook, ending):
     cluster.create_topic(DEAD, 1, configs={LIMIT: 2000})

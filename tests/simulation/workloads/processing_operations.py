@@ -586,14 +586,10 @@ class ProcessingOperation(OperatedService):
 
     @step("the brokers refused a dead letter for its size, its contents or a missing permission")
     async def refuse_dead_letter(self):
-        """Only a missing permission may end process()."""
         for name in "MESSAGE_TOO_LARGE", self.random.choice(["TOPIC_AUTHORIZATION_FAILED", "INVALID_RECORD"]):
             with self.failing(["produce"], name, {self.dead_letter_topic()}):
                 self._write_dead_letter(self._some_partition())
-                if name == "TOPIC_AUTHORIZATION_FAILED":
-                    await self._until_raised()
-                else:
-                    await asyncio.sleep(10)
+                await asyncio.sleep(10)
             await self.settle()
 
     @step("the input of process() got another partition")
