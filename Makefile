@@ -7,7 +7,7 @@ TOOLS := .tools
 # -g0 omits debug symbols, which slow the compiler down. In CFLAGS, it would replace Python's optimization flags.
 INSTALL := PYTHONWARNINGS=ignore CPPFLAGS="-g0 $$CPPFLAGS" $(VENV)/bin/python .ci/install.py
 # A change to any of these files triggers a reinstall.
-SOURCES := setup.py pyproject.toml kiel/protocol/compiled.pyx $(wildcard $(addprefix kiel/protocol/records/*.,pyx pxi h))
+SOURCES := setup.py pyproject.toml kiel/protocol/compiled.pyx $(wildcard $(addprefix kiel/protocol/records/*.,pyx pxi h)) kiel/protocol/records/values.py
 export KIEL_CACHE ?= $(CURDIR)/.cache
 # Tests start hundreds of processes, and without cached bytecode each would recompile every module.
 unexport PYTHONDONTWRITEBYTECODE

@@ -17,6 +17,8 @@ CACHE = Path(os.environ.get("KIEL_CACHE") or ROOT / ".cache").resolve() / "instr
 # setup.py reads the README.
 EXPORTED = ["kiel", "setup.py", "README.md"]
 EXTENSION_SOURCES = (".pyx", ".pxd", ".pxi", ".h", ".c")
+# An extension includes this Python module, which earlier commits lack.
+INCLUDED_MODULE = "kiel/protocol/records/values.py"
 COMPILER_VARIABLES = ("CC", "CFLAGS", "CPPFLAGS", "LDFLAGS")
 
 
@@ -59,6 +61,7 @@ def cached_extensions(tree: Path) -> Path:
     tools += [os.environ.get(name) for name in COMPILER_VARIABLES]
     tools.append(run(*(os.environ.get("CC") or sysconfig.get_config_var("CC")).split(), "--version"))
     sources = [tree / "setup.py"] + sorted(path for path in tree.rglob("*") if path.suffix in EXTENSION_SOURCES)
+    sources += tree.glob(INCLUDED_MODULE)
     contents = [(str(path.relative_to(tree)), path.read_bytes()) for path in sources]
     return CACHE / hashlib.sha256(repr((tools, contents)).encode()).hexdigest()[:16]
 

@@ -1,25 +1,6 @@
 # The functions of contents.py, compiled. Part of compiled.pyx. They save process() 14% of its instructions.
 
 
-def convert(function, values, is_obstacle, clock, double slice_end):
-    cdef list results = []
-    cdef type checked = dict
-    try:
-        for value in values:
-            if value is not None:
-                value = function(value)
-                if type(value) is not checked:
-                    if is_obstacle(value):
-                        return results, value
-                    checked = type(value)
-            results.append(value)
-            if <double>clock() >= slice_end:
-                break
-    except BaseException as error:
-        return results, error
-    return results, None
-
-
 def with_content(raw, key, value):
     if type(raw) is not Record:
         return contents.with_content(raw, key, value)

@@ -1,5 +1,6 @@
 """Converting, copying and sizing the contents of decoded records, in the active implementation."""
 
+import enum
 import json
 
 import pytest
@@ -73,3 +74,13 @@ def test_convert_keeps_tombstones_and_stops_at_flagged_value_or_error():
     assert convert(json.loads, ["1", "[2]", "3"], lambda value: isinstance(value, list)) == ([1], [2])
     values, error = convert(int, ["1", "x", "3"])
     assert values == [1] and isinstance(error, ValueError)
+
+
+def test_convert_stops_after_the_value_that_ends_the_slice():
+    clock = iter([0, 1, 2.5, 3]).__next__
+    assert records.convert(int, "1234", lambda value: False, clock, 2) == ([1, 2, 3], None)
+
+
+def test_convert_accepts_results_with_a_metaclass():
+    Colour = enum.Enum("Colour", "RED GREEN")
+    assert convert(Colour, [1, 2]) == ([Colour.RED, Colour.GREEN], None)
