@@ -7,7 +7,7 @@ import time
 import pytest
 
 from kiel import SingleConsumer
-from kiel.consuming.iterator import MAX_READ_AHEAD
+from kiel.constants import SLICE_SECONDS
 from kiel.exc import ClosedError, DeserializationError, UsageError
 from tests.support.clients import consumer_of
 from tests.support.consuming import gathered
@@ -135,10 +135,12 @@ def test_records_of_all_partitions_come_in_turn(cluster, writer):
             if len(seen) == 1:
                 while not all(consumer.lag("parts").values()):
                     await asyncio.sleep(0.01)
-            if len(seen) == 1000:
+            if len(seen) > 500:
+                time.sleep(SLICE_SECONDS / 4)
+            if len(seen) == 600:
                 break
-        # The end of a time slice can shorten any turn, so only the maximum is independent of the machine's speed.
-        assert max(len(list(turn)) for _, turn in itertools.groupby(seen[1:])) <= 1 + MAX_READ_AHEAD
+        # A turn lasts at most one time slice, even if many records were deserialized while the loop was fast.
+        assert max(len(list(turn)) for _, turn in itertools.groupby(seen[500:])) <= 5
         await consumer.close()
 
     run(main())

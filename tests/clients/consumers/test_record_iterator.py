@@ -2,11 +2,13 @@
 
 import asyncio
 import contextlib
+import time
 
 import pytest
 
 import kiel
 from kiel.consuming import consume_call
+from kiel.consuming.iterator import MAX_READ_AHEAD
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import connected, member_of
 from tests.support.group_scripts import append, committed
@@ -124,6 +126,79 @@ async def test_cancelled_gather_redelivers_its_record():
         assert both.cancelled() or isinstance(both.exception(), asyncio.CancelledError)
         assert consumer.acknowledged == {"t": {0: 100}}
         assert await take(iterator, 2) == [100, 101]
+
+
+@async_test
+async def test_cursor_deserializes_each_record_once_and_few_ahead():
+    seen = []
+
+    def deserializer(raw):
+        seen.append(int(raw))
+        return int(raw)
+
+    async with iterating(10, deserializer=deserializer) as (_, consumer, iterator):
+        cursor = consumer._assignment.cursors["t"]
+        for offset in range(10, 300):
+            assert await take(iterator, 1) == [offset]
+            assert len(seen) <= offset + MAX_READ_AHEAD
+        assert consumer._assignment.cursors["t"] is cursor
+        assert seen == list(range(len(seen)))
+        assert consumer.acknowledged == {"t": {0: 299}}
+
+
+@pytest.mark.parametrize("key_deserializer", [None, bytes])
+@pytest.mark.parametrize("step", [1, 7])
+@async_test
+async def test_cursor_leaves_errors_and_awaitables_to_a_call(step, key_deserializer):
+    seen = []
+    failed = []
+
+    async def later(offset):
+        return offset
+
+    def deserializer(raw):
+        offset = int(raw)
+        seen.append(offset)
+        if offset < 100 or offset % step:
+            return offset
+        return later(offset) if offset % 2 else int("x")
+
+    options = {"key_deserializer": key_deserializer, "on_error": lambda record, _: failed.append(record.offset)}
+    async with iterating(10, deserializer=deserializer, **options) as (_, _, iterator):
+        invalid = [offset for offset in range(100, 200) if offset % step == 0 and offset % 2 == 0]
+        valid = [offset for offset in range(10, 200) if offset not in invalid]
+        assert await take(iterator, len(valid)) == valid
+        assert failed == invalid
+        assert seen == list(range(len(seen)))
+
+
+@async_test
+async def test_deserializer_can_seek_while_cursor_reads_ahead():
+    def deserializer(raw):
+        if raw == b"200":
+            consumer.seek("t", 0, 600)
+        return int(raw)
+
+    async with iterating(10, deserializer=deserializer) as (_, consumer, iterator):
+        values = await take(iterator, 300)
+        before = values.index(600)
+        assert values == [*range(10, 10 + before), *range(600, 900 - before)]
+
+
+@async_test
+async def test_slow_deserializer_ends_cursor_with_its_slice():
+    seen = []
+
+    def deserializer(raw):
+        seen.append(int(raw))
+        if int(raw) >= 200:
+            time.sleep(kiel.constants.SLICE_SECONDS)
+        return int(raw)
+
+    async with iterating(10, deserializer=deserializer) as (_, _, iterator):
+        while 200 not in seen:
+            await take(iterator, 1)
+        assert seen[-1] == 200
 
 
 @async_test
