@@ -189,7 +189,7 @@ def until_set(event, seconds):
     loop = ioloop.IOLoop.current()
     timer = loop.call_later(seconds, event.set)
     # An eager task would be done before `finish` has cleared the event, so a loop around this call would never yield.
-    waiting = asyncio.create_task(event.wait(), eager_start=False)
+    waiting = loop.asyncio_loop.create_task(event.wait(), eager_start=False)
 
     def finish(_):
         loop.remove_timeout(timer)
