@@ -135,6 +135,7 @@ def test_table_covers_every_possible_pair():
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("row", list(cases()), ids="-".join)
 def test_program_runs_well(interpreter, row):
     seen = interpreter.apply(deployment.observe, [row])

@@ -42,7 +42,8 @@ class WorkerPool:
     async def until_all_workers_active(self):
         while not {each.pid for each in self.workers} <= {pid for _, _, pid in self.finished()}:
             await self.enqueue(32)
-            await until(lambda: len(self.finished()) >= self.jobs)
+            # The first jobs wait for the workers' interpreters, which all start at the same time.
+            await until(lambda: len(self.finished()) >= self.jobs, 150)
 
     async def finish(self):
         await self._queue.until_lag()
