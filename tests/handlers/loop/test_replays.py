@@ -109,6 +109,16 @@ async def test_handler_gets_the_original_record_once(service):
 
 
 @async_test
+async def test_replay_does_not_block_an_event_loop_with_eager_tasks(service):
+    asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+    await service.start()
+    await service.fix()
+    await service.cluster.caught_up(GROUP, REPLAYS)
+    await service.stop()
+    assert service.finished[2:] == service.rejected
+
+
+@async_test
 async def test_original_record_restores_a_dead_letter(service):
     await service.start()
     await service.stop()
@@ -563,6 +573,28 @@ async def test_only_the_first_replay_needs_a_running_member(service, impatient_c
 
 
 @async_test
+async def test_replay_outlasts_members_that_cannot_read_it(service):
+    """The group's old offset lets the command write, so the records must wait for a member that reads them."""
+    await service.start()
+    await replay(service.cluster.brokers, DLQ)
+    await service.cluster.caught_up(GROUP, REPLAYS)
+    await service.stop()
+    own_loop = await member_of(service.cluster)
+    await service.fix()
+    assert await own_loop.consume("t") == []
+    await own_loop.close()
+    assert (await service.committed())[REPLAYS] == 2
+    async with kiel.Admin(service.cluster.brokers) as admin:
+        assert (await admin.describe_configs("topic", REPLAYS))[REPLAYS]["retention.ms"].value == "-1"
+
+    service.consumer = await member_of(service.cluster)
+    service.start_loop()
+    await service.cluster.caught_up(GROUP, REPLAYS)
+    await service.stop()
+    assert service.calls == ["bad1", "bad2"]
+
+
+@async_test
 async def test_offset_of_a_deleted_replay_topic_skips_no_record(service, impatient_command):
     """Offsets in ZooKeeper outlast their topic."""
     await service.start()
@@ -579,6 +611,19 @@ async def test_offset_of_a_deleted_replay_topic_skips_no_record(service, impatie
     await service.cluster.caught_up(GROUP, REPLAYS)
     await service.stop()
     assert service.calls == ["bad1", "bad2"]
+
+
+@async_test
+async def test_commit_omits_a_deleted_replay_topic(service, logbook):
+    await service.start(autocommit=False)
+    await service.fix()
+    await until(lambda: len(service.finished) == 4)
+    async with kiel.Admin(service.cluster.brokers) as admin:
+        await admin.delete_topics([REPLAYS])
+    await service.consumer.commit_offsets()
+    await service.stop()
+    assert await service.committed() == {"t": 4}
+    logbook.allow("consuming topic %s failed" % REPLAYS)
 
 
 @async_test
