@@ -280,6 +280,28 @@ def test_deduplicating_override_drops_no_record_that_the_loop_gave_back(cluster,
         assert len(logbook.expect("Subclass.consume() has omitted redelivered records")) == 1
 
 
+@pytest.mark.parametrize("batch", [False, True])
+@on_loop()
+def test_record_that_an_override_converts_only_on_redelivery_is_not_repeated(cluster, logbook, batch):
+    has_failed = False
+    finished = []
+
+    def handle(argument):
+        nonlocal has_failed
+        values = argument if batch else [argument]
+        if 500 in values and not has_failed:
+            has_failed = True
+            raise OSError("the database is unavailable")
+        finished.extend(map(int, values))
+
+    consumer = yield member_with(cluster, lambda values: list(map(str, values)) if has_failed else values)
+    loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch)
+    yield cluster.caught_up(GROUP, "t")
+    yield [consumer.close(), loop]
+    assert finished == list(range(1000))
+    logbook.expect("the database is unavailable")
+
+
 @on_loop()
 def test_override_filters_a_retried_record_again_once_it_is_finished(cluster, logbook):
     omitted = set()
