@@ -6,12 +6,13 @@ import contextlib
 import itertools
 
 import pytest
+from tornado import gen
 
 import kiel
 from kiel.consuming.fetching import fetch_pacing
 from kiel.consuming.fetching.fetch_round import MAX_HOLD_SECONDS
 from kiel.runtime import clock
-from tests.programs.servers import BROKERS
+from tests.programs.servers import BROKERS, GROUP
 from tests.simulation.live_feed import TOPIC, member, running
 from tests.simulation.virtual_loop import current_process
 from tests.support.simulated_application import simulate
@@ -87,13 +88,23 @@ class Traffic:
     def delay(self, partition, seconds, first_bytes=0):
         """Delay each response of the partition's leader, except for its first bytes."""
         for connection in self.connections(partition):
+            connection.respond = self._delayed(connection.respond, seconds, first_bytes)
 
-            def respond(data, send=connection.respond):
-                if first_bytes:
-                    send(data[:first_bytes])
-                self._world.network.call_at(self._world.network.loop.time() + seconds, send, data[first_bytes:])
+    def _delayed(self, send, seconds, first_bytes):
+        network = self._world.network
+        ends_at = 0.0
 
-            connection.respond = respond
+        def respond(data):
+            nonlocal ends_at
+            begins_at = network.loop.time()
+            if first_bytes:
+                # The parts of two responses must not interleave.
+                begins_at = max(begins_at, ends_at + 1e-6)
+                network.call_at(begins_at, send, data[:first_bytes])
+            ends_at = begins_at + seconds
+            network.call_at(ends_at, send, data[first_bytes:])
+
+        return respond
 
     async def until_response(self, partition):
         """Return when the response to the next fetch from the partition's leader arrives."""
@@ -155,6 +166,27 @@ def test_response_that_arrives_in_parts_shares_the_result(first_bytes):
             traffic.delay(1, MAX_HOLD_SECONDS / 3, first_bytes)
             await traffic.measure(0.2)
             assert traffic.results <= pauses_in(0.2)
+            await traffic.assert_delivered_once()
+
+    simulate(main, brokers=3)
+
+
+def test_fetch_that_an_override_sends_late_holds_no_other_response():
+    class Limited(kiel.ManagedConsumer):
+        @gen.coroutine
+        def send(self, *args, **kwargs):
+            yield gen.sleep(0.0005)
+            return (yield super().send(*args, **kwargs))
+
+    async def look_up(consumer):
+        while True:
+            await consumer.end_offsets(TOPIC)
+
+    async def main(world):
+        async with paced(world, Limited(BROKERS, GROUP, [TOPIC])) as (traffic, consumer), running(look_up(consumer)):
+            for partition in range(3):
+                traffic.delay(partition, 0.002, first_bytes=6)
+            await traffic.measure(0.2)
             await traffic.assert_delivered_once()
 
     simulate(main, brokers=3)
