@@ -133,9 +133,9 @@ def loop_fails_later(service):
         service.submit("raise")
         error = "ValueError: the handler has a bug"
     elif service.listing.loop == PROCESS:
-        service.submit("reject", partition=1)  # order-0 may be waiting for its own produce()
-        service.cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 100)
-        error = "stopped with an error: .* cannot be written to topic dlq"
+        service.submit("reject", partition=1)
+        service.wrap("consumer.process", 'probe.overriding(%s, on_failure="raise")')
+        error = "stopped with an error: .*the order is invalid"
     else:
         service.submit("reject", partition=1)
         service.wrap("kiel.consume_until_closed", 'probe.overriding(%s, on_failure="raise")')

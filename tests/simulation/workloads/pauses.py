@@ -106,7 +106,7 @@ async def _connect(kind, process):
         return consumer
     settings = dict(deserializer=record_id, rebalance_drain_ms=1000 * DRAIN_SECONDS)
     if kind == MANAGED:
-        # Manual: "``pause`` cannot wait for the handler of a member that has already closed, lost its session or
+        # Manual: "``pause`` cannot wait for a member that has closed, lost its session or
         # exceeded ``max_poll_interval_ms``".
         settings.update(max_poll_interval_ms=60000, offset_refresh_ms=5000)
         return await groups.connect_consumer(process, TOPICS, **settings)
