@@ -1,23 +1,23 @@
 .. begin machine
 
-Environment: compiled record codec; confluent-kafka 2.17.0, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.3, msgspec 0.23.0, fastavro 1.17.0, pydantic 2.14.4; Python 3.15.1 (GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 25, model 1).
+Environment: compiled record codec; confluent-kafka 2.17.0, aiokafka 0.15.0, kafka-python 3.0.13, tornado 6.6.3, msgspec 0.23.0, fastavro 1.17.0, pydantic 2.14.4; Python 3.15.1 (GCC 15.3.0, PGO, LTO); Kafka 4.4.0; 2 cores (AMD EPYC, family 23, model 1).
 
 .. end machine
 
 .. begin consume-loop
 
-======================================  =======  ========  ================
-\                                          kiel  aiokafka             ratio
-======================================  =======  ========  ================
-GroupedConsumer (records/s)             110,000    89,000   1.3 (1.043–1.8)
-ManagedConsumer (records/s)             160,000    78,000     2.1 (1.6–3.0)
-consume_until_closed() (records/s)      100,000    58,000     1.8 (1.3–2.2)
-GroupedConsumer (CPU µs/record)             8.9        11  0.80 (0.55–0.96)
-ManagedConsumer (CPU µs/record)             6.2        13  0.48 (0.34–0.62)
-consume_until_closed() (CPU µs/record)      9.5        17  0.55 (0.45–0.78)
-======================================  =======  ========  ================
+======================================  ======  ========  ================
+\                                         kiel  aiokafka             ratio
+======================================  ======  ========  ================
+GroupedConsumer (records/s)             98,000    53,000     1.8 (1.6–2.0)
+ManagedConsumer (records/s)             96,000    53,000     1.8 (1.7–1.9)
+consume_until_closed() (records/s)      91,000    53,000     1.7 (1.5–2.4)
+GroupedConsumer (CPU µs/record)             10        19  0.55 (0.50–0.61)
+ManagedConsumer (CPU µs/record)             10        19  0.56 (0.52–0.61)
+consume_until_closed() (CPU µs/record)      11        19  0.58 (0.42–0.68)
+======================================  ======  ========  ================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.22.0.
 
 .. end consume-loop
 
@@ -40,28 +40,27 @@ Measured on 2027-01-09 with kiel 0.21.0.
 5,000 records/s, consume_until_closed() (p99 ms)           30       5.5                                  5.4 (5.0–7.1)
 =======================================================  ====  ========  ====================  =====  ================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
 
 .. end live
 
 .. begin cluster
 
-==============================================  =====  ========  ====================  ====================  ===================
-\                                                kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)                ratio
-==============================================  =====  ========  ====================  ====================  ===================
-Three brokers, 10 records/s (CPU µs/record)     1,800     1,400                 7,100                   350        5.0 (4.2–6.0)
-Three brokers, 10 records/s (p50 ms)              3.1       2.9                    19                   2.6      1.2 (1.023–1.5)
-Three brokers, 200 records/s (CPU µs/record)    1,000       970                   540                   240        4.3 (4.0–5.4)
-Three brokers, 200 records/s (p50 ms)             2.4       2.3                    17                   1.9  1.2 (0.99–1.7), tie
-Three brokers, 500 records/s (CPU µs/record)      320       650                   210                   160        1.9 (1.6–2.2)
-Three brokers, 500 records/s (p50 ms)              16       1.9                    16                   1.4          11 (8.2–14)
-Three brokers, 500 records/s (p99 ms)              38        35                    32                    11        3.4 (1.1–7.0)
-Three brokers, 2,000 records/s (CPU µs/record)     85       190                    62                    71  1.2 (0.96–1.3), tie
-Three brokers, 2,000 records/s (p50 ms)            20       9.2                    23                   5.4        3.6 (3.1–6.4)
-Three brokers, 2,000 records/s (p99 ms)            49        68                    64                    18        2.7 (1.7–4.4)
-==============================================  =====  ========  ====================  ====================  ===================
+==============================================  =====  ========  ====================  ====================  =====================
+\                                                kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)                  ratio
+==============================================  =====  ========  ====================  ====================  =====================
+Three brokers, 10 records/s (CPU µs/record)     2,100     1,700                 9,000                   350          5.9 (3.9–6.1)
+Three brokers, 10 records/s (p50 ms)              3.5       3.7                    17                   2.4          1.5 (1.1–1.5)
+Three brokers, 200 records/s (CPU µs/record)    1,300     1,300                   690                   310          4.4 (3.9–4.8)
+Three brokers, 200 records/s (p50 ms)             3.3       3.0                    18                   2.5        1.3 (1.008–1.6)
+Three brokers, 500 records/s (CPU µs/record)      270       820                   270                   230    1.2 (0.96–1.2), tie
+Three brokers, 500 records/s (p50 ms)              22        10                    21                   6.3          3.5 (2.9–8.7)
+Three brokers, 500 records/s (p99 ms)              47        29                    42                    22          2.1 (1.2–4.3)
+Three brokers, 2,000 records/s (CPU µs/record)     74       190                    75                    72  1.018 (0.78–1.2), tie
+Three brokers, 2,000 records/s (p50 ms)            31        19                    29                    12          2.6 (1.9–3.4)
+==============================================  =====  ========  ====================  ====================  =====================
 
-Measured on 2027-01-09 with kiel 0.21.0.dev0, fastavro 1.16.0.
+Measured on 2027-01-09 with kiel 0.22.0.
 
 .. end cluster
 
@@ -70,8 +69,8 @@ Measured on 2027-01-09 with kiel 0.21.0.dev0, fastavro 1.16.0.
 =====================================  ====  ===========  ========  ===================  ==================  ====================  ===================
 \                                      kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (thread)  confluent (blocking)                ratio
 =====================================  ====  ===========  ========  ===================  ==================  ====================  ===================
-Consume batches                         7.8           21        11                  6.6                                       6.3        1.2 (1.1–1.9)
-Consume single records                  9.7                     19                  150                                       5.6        1.7 (1.2–2.2)
+Consume batches [1]                      12           40        18                  9.6                                       9.2        1.3 (1.2–1.4)
+Consume single records [1]               14                     26                  260                                       9.3        1.5 (1.2–1.6)
 Run a handler per record                 21                     18                   16                                       6.4        3.2 (2.5–3.6)
 Run 100 handlers that each await 1 ms    41                     37                   28                                            1.5 (0.97–2.0), tie
 Produce bursts of 1,000                  15           32        30                   15                  59                   9.5        1.5 (1.2–2.6)
@@ -80,7 +79,9 @@ Produce and await one at a time         250                    320              
 Produce transactions of ten             170                    250                  260                                       140  1.2 (0.88–1.6), tie
 =====================================  ====  ===========  ========  ===================  ==================  ====================  ===================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
+
+[1] Measured on 2027-01-09 with kiel 0.22.0.
 
 .. end service-cpu
 
@@ -107,7 +108,7 @@ Produce 1 kB values over a 20 ms link               74,000                 28,00
 Produce transactions of 10,000                     390,000                                                           240,000                      1.6 (1.2–1.9)
 ===============================================  =========  ===========  ========  ===================  ====================  ============  ===================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
 
 .. end bulk
 
@@ -121,20 +122,20 @@ Produce and consume 200 records/s (p50)         1.5       1.7                  1
 Produce 500 records/s over a 20 ms link (p50)    26        34                                                             35   0.77 (0.74–0.79)
 =============================================  ====  ========  ===================  ==================  ====================  =================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
 
 .. end latency
 
 .. begin lag
 
-=============================================  ====  ===========  ========  ===================  ===================  ===================
-\                                              kiel  kiel (pure)  aiokafka  aiokafka (yielding)  confluent (asyncio)                ratio
-=============================================  ====  ===========  ========  ===================  ===================  ===================
-Consume in a web server (event-loop lag, p99)   4.4          6.6       100                  5.6                  3.3  1.3 (0.48–1.6), tie
-Consume in a web server (HTTP response, p99)    6.2           13       110                   14                   19     0.45 (0.38–0.65)
-=============================================  ====  ===========  ========  ===================  ===================  ===================
+=============================================  ====  ===========  ========  ===================  ===================  ===============
+\                                              kiel  kiel (pure)  aiokafka  aiokafka (yielding)  confluent (asyncio)            ratio
+=============================================  ====  ===========  ========  ===================  ===================  ===============
+Consume in a web server (event-loop lag, p99)   6.4          7.9       190                  8.8                  4.5    1.4 (1.3–1.5)
+Consume in a web server (HTTP response, p99)     12           16       190                   19                  9.3  1.3 (1.027–1.7)
+=============================================  ====  ===========  ========  ===================  ===================  ===============
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.22.0.
 
 .. end lag
 
@@ -143,12 +144,14 @@ Measured on 2027-01-09 with kiel 0.21.0.
 ============================  ====  ===========  ========  ===================  ====================  ============  ====================
 \                             kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python                 ratio
 ============================  ====  ===========  ========  ===================  ====================  ============  ====================
-Import the client (ms)         300                    150                                         18                          17 (16–21)
+Import the client (ms) [1]      49                    150                                         18                       2.7 (2.5–2.7)
 Consume (peak MiB)              53           67        55                   92                    88            71  0.96 (0.92–1.1), tie
 Idle group member (CPU ms/s)   2.9                    4.0                  1.7                                             1.7 (1.4–1.8)
 ============================  ====  ===========  ========  ===================  ====================  ============  ====================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
+
+[1] Measured on 2027-01-09 with kiel 0.22.0.
 
 .. end resources
 
@@ -165,7 +168,7 @@ Produce bursts, unsampled trace (CPU µs/record)                       29 (20–
 Produce bursts, sampled trace (CPU µs/record)                       130 (83–130)
 ===============================================  ===============================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
 
 .. end scaling
 
@@ -180,7 +183,7 @@ Produce pydantic models (µs)    88                     82      1.1 (1.006–1.1
 Consume pydantic models (µs)    37                     59     0.62 (0.59–0.66)
 ============================  ====  =====================  ===================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
 
 .. end avro
 
@@ -199,7 +202,7 @@ limit 2,000: throughput (records/s)    1,300,000          300,000               
 limit 2,000: CPU time per record (µs)       0.42              1.6              0.25 (0.24–0.31)
 =====================================  =========  ===============  =====  =====================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
 
 .. end share_group
 
@@ -222,7 +225,7 @@ WebSocket, 1,000 resuming pages: longest live delay (ms)   560              640 
 WebSocket, 1,000 new pages: longest live delay (ms)        540              610  0.89 (0.78–1.4), tie
 ========================================================  ====  ===============  ====================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
 
 .. end browser_streams
 
@@ -237,7 +240,7 @@ Slow broker, longest wait (s)                             12       6.0          
 Slow broker, median wait (s)                             4.9       4.5               18                      1.1 (1.1–1.1)
 ==============================================  ============  ========  ===============  ===============  ================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
 
 .. end broker_faults
 
@@ -252,7 +255,7 @@ Awaited produce, 500 requests/s (s)     0.19      0.92             0.24       0.
 Produce and flush, 500 requests/s (s)    3.2       4.2              5.8       0.75 (0.23–0.84)
 =====================================  =====  ========  ===============  =====================
 
-Measured on 2027-01-09 with kiel 0.21.0.
+Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
 
 .. end outage_recovery
 
@@ -269,7 +272,7 @@ CPU time per order at saturation (ms)      0.93      0.91  1.017 (0.71–1.1), t
 Catch-up, 100 orders/s (s)                 0.37      0.34    1.1 (0.85–1.3), tie
 =========================================  ====  ========  =====================
 
-Measured on 2027-01-09 with kiel 0.21.0.dev0, fastavro 1.16.0.
+Measured on 2027-01-09 with kiel 0.21.0.dev0, fastavro 1.16.0, on AMD EPYC, family 25, model 1.
 
 .. end shop
 
@@ -277,28 +280,27 @@ Measured on 2027-01-09 with kiel 0.21.0.dev0, fastavro 1.16.0.
 
 **kiel is faster**
 
-- Backlog in a web server, p99 event-loop lag (ms): kiel 4.4; aiokafka 100
-- ``consume()`` loop over a backlog, CPU time (µs/record): kiel 8.9; aiokafka 11
+- Backlog in a web server, p99 event-loop lag (ms): kiel 6.4; aiokafka 190; aiokafka (yielding) 8.8
+- ``consume()`` loop over a backlog, CPU time (µs/record): kiel 10; aiokafka 19
 - Bulk consuming (records/s): kiel 2,100,000; aiokafka 390,000; confluent (asyncio) 550,000; confluent (blocking) 610,000; kafka-python 90,000
 - Bulk producing (records/s): kiel 910,000; aiokafka 50,000; confluent (blocking) 470,000; kafka-python 23,000
-- Backlog with keys and headers, CPU time (µs/record): kiel 7.8; aiokafka 11
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 85; aiokafka 190
+- Backlog with keys and headers, CPU time (µs/record): kiel 12; aiokafka 18
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 74; aiokafka 190
 - ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 28; aiokafka 120
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 250; aiokafka 320; confluent (asyncio) 470
 
 **kiel ties**
 
-- Backlog in a web server, p99 event-loop lag (ms): kiel 4.4; aiokafka (yielding) 5.6; confluent (asyncio) 3.3
-- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,000; aiokafka 970
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 85; confluent (blocking) 71
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 74; confluent (blocking) 72
 - ``process()``, CPU time (µs/record): kiel 21; aiokafka 18; confluent (asyncio) 16
 
 **kiel is slower**
 
-- Backlog with keys and headers, CPU time (µs/record): kiel 7.8; confluent (asyncio) 6.6; confluent (blocking) 6.3
-- Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 1,800; aiokafka 1,400; confluent (blocking) 350
-- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,000; confluent (blocking) 240
-- Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 20; aiokafka 9.2; confluent (blocking) 5.4
+- Backlog in a web server, p99 event-loop lag (ms): kiel 6.4; confluent (asyncio) 4.5
+- Backlog with keys and headers, CPU time (µs/record): kiel 12; confluent (asyncio) 9.6; confluent (blocking) 9.2
+- Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 2,100; aiokafka 1,700; confluent (blocking) 350
+- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,300; aiokafka 1,300; confluent (blocking) 310
+- Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 31; aiokafka 19; confluent (blocking) 12
 - ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 16; aiokafka 2.3
 - ``process()``, CPU time (µs/record): kiel 21; confluent (blocking) 6.4
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 250; confluent (thread) 210; confluent (blocking) 110
