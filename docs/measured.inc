@@ -234,13 +234,13 @@ Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
 ==============================================  ============  ========  ===============  ===============  ================
 \                                                       kiel  aiokafka  confluent-kafka  leader election             ratio
 ==============================================  ============  ========  ===============  ===============  ================
-Dead host, longest wait (s)                               30        80               61                   0.49 (0.49–0.50)
-Dead host with fast_failover, longest wait (s)  8.3 (7.6–10)                                         7.9
+Dead host, longest wait (s)                               30        80               62                   0.49 (0.49–0.49)
+Dead host with fast_failover, longest wait (s)  9.3 (8.3–10)                                         8.5
 Slow broker, longest wait (s)                             12       6.0               27                      1.9 (1.9–2.0)
 Slow broker, median wait (s)                             4.9       4.5               18                      1.1 (1.1–1.1)
 ==============================================  ============  ========  ===============  ===============  ================
 
-Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
+Measured on 2027-01-09 with kiel 0.22.0.
 
 .. end broker_faults
 
