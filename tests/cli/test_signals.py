@@ -15,7 +15,10 @@ def unhandled():
     """The signals that would have ended the process."""
     received = []
     before = signal.signal(signal.SIGHUP, lambda number, _: received.append(number))
+    # A background job inherits an ignored SIGINT, and the command leaves that ignored.
+    on_interrupt = signal.signal(signal.SIGINT, signal.default_int_handler)
     yield received
+    signal.signal(signal.SIGINT, on_interrupt)
     signal.signal(signal.SIGHUP, before)
 
 
