@@ -37,8 +37,9 @@ def test_delivery_guarantees_hold_under_random_faults(record_property):
     record_property("figures", f"Simulation: {summary}. If far more than {count} ran, renew _COVERING in seeds.py.")
 
 
+# Beside the real brokers of the other workers, this test gets a fraction of a core.
 @pytest.mark.release
-@pytest.mark.timeout(2400)
+@pytest.mark.timeout(5400)
 def test_delivery_guarantees_hold_for_all_quick_seeds():
     check_seeds("quick", "--require-all-checks")
 

@@ -18,7 +18,7 @@ from tests.support.waiting import until
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 REQUEST = b"GET /events%s HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
-NUMBER = re.compile(rb'data: \{"number": (\d+)')
+NUMBER = re.compile(rb'data: \{"number":(\d+)')
 
 
 class EventReader(asyncio.Protocol):
