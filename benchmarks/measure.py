@@ -30,6 +30,9 @@ def main(job):
     result = {"import_ms": 1000 * (time.perf_counter() - began)}
     if job.work is None:
         return result
+    if job.module == "with_kiel":
+        # A first use on the running event loop would add its imports to the lag and the garbage collections.
+        from kiel import GroupedConsumer, ManagedConsumer, Producer, SingleConsumer  # noqa: F401
     meter = Meter(job.total, job.seconds, job.value.encode("ascii"), job.warm_up)
     work = getattr(client, job.work)
     if job.beside_web:

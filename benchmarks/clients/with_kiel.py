@@ -88,7 +88,8 @@ async def echo(job, meter):
 async def quiet(job, meter):
     # (It is a minute until a member takes its group for quiet.)
     base_state_machine.RECENT_REBALANCE_SECONDS = 1.0
-    consumer = kiel.ManagedConsumer(job.brokers, job.group, job.topics)
+    # Other scenarios write to this topic. The peers start at its end by default.
+    consumer = kiel.ManagedConsumer(job.brokers, job.group, job.topics, auto_offset_reset="latest")
     await consumer.connect()
     await single_records.quiet(meter, lambda: consumer.consume(job.topics[0]))
     await consumer.close()
