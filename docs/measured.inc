@@ -128,30 +128,31 @@ Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
 
 .. begin lag
 
-=============================================  ====  ===========  ========  ===================  ===================  ===============
-\                                              kiel  kiel (pure)  aiokafka  aiokafka (yielding)  confluent (asyncio)            ratio
-=============================================  ====  ===========  ========  ===================  ===================  ===============
-Consume in a web server (event-loop lag, p99)   6.4          7.9       190                  8.8                  4.5    1.4 (1.3–1.5)
-Consume in a web server (HTTP response, p99)     12           16       190                   19                  9.3  1.3 (1.027–1.7)
-=============================================  ====  ===========  ========  ===================  ===================  ===============
+=============================================  ====  ===========  ========  ===================  ===================  ===================
+\                                              kiel  kiel (pure)  aiokafka  aiokafka (yielding)  confluent (asyncio)                ratio
+=============================================  ====  ===========  ========  ===================  ===================  ===================
+Consume in a web server (event-loop lag, p99)   4.3          5.6       170                  6.7                  3.6  1.2 (0.95–3.2), tie
+=============================================  ====  ===========  ========  ===================  ===================  ===================
 
-Measured on 2027-01-09 with kiel 0.22.0.
+Measured on 2027-01-10 with kiel 0.22.0.
 
 .. end lag
 
 .. begin resources
 
-============================  ====  ===========  ========  ===================  ====================  ============  ====================
-\                             kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python                 ratio
-============================  ====  ===========  ========  ===================  ====================  ============  ====================
-Import the client (ms) [1]      49                    150                                         18                       2.7 (2.5–2.7)
-Consume (peak MiB)              53           67        55                   92                    88            71  0.96 (0.92–1.1), tie
-Idle group member (CPU ms/s)   2.9                    4.0                  1.7                                             1.7 (1.4–1.8)
-============================  ====  ===========  ========  ===================  ====================  ============  ====================
+================================  ====  ===========  ========  ===================  ====================  ============  ====================
+\                                 kiel  kiel (pure)  aiokafka  confluent (asyncio)  confluent (blocking)  kafka-python                 ratio
+================================  ====  ===========  ========  ===================  ====================  ============  ====================
+Import the client (ms)              49                    150                                         18                       2.7 (2.5–2.7)
+Consume (peak MiB) [1]              53           67        55                   92                    88            71  0.96 (0.92–1.1), tie
+Idle group member (CPU ms/s) [2]   2.7                    3.4                  1.2                                             2.2 (2.0–2.3)
+================================  ====  ===========  ========  ===================  ====================  ============  ====================
 
-Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
+Measured on 2027-01-09 with kiel 0.22.0.
 
-[1] Measured on 2027-01-09 with kiel 0.22.0.
+[1] Measured on 2027-01-09 with kiel 0.21.0, on AMD EPYC, family 25, model 1.
+
+[2] Measured on 2027-01-10 with kiel 0.22.0.
 
 .. end resources
 
@@ -280,7 +281,7 @@ Measured on 2027-01-09 with kiel 0.21.0.dev0, fastavro 1.16.0, on AMD EPYC, fami
 
 **kiel is faster**
 
-- Backlog in a web server, p99 event-loop lag (ms): kiel 6.4; aiokafka 190; aiokafka (yielding) 8.8
+- Backlog in a web server, p99 event-loop lag (ms): kiel 4.3; aiokafka 170
 - ``consume()`` loop over a backlog, CPU time (µs/record): kiel 10; aiokafka 19
 - Bulk consuming (records/s): kiel 2,100,000; aiokafka 390,000; confluent (asyncio) 550,000; confluent (blocking) 610,000; kafka-python 90,000
 - Bulk producing (records/s): kiel 910,000; aiokafka 50,000; confluent (blocking) 470,000; kafka-python 23,000
@@ -291,12 +292,12 @@ Measured on 2027-01-09 with kiel 0.21.0.dev0, fastavro 1.16.0, on AMD EPYC, fami
 
 **kiel ties**
 
+- Backlog in a web server, p99 event-loop lag (ms): kiel 4.3; aiokafka (yielding) 6.7; confluent (asyncio) 3.6
 - Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 74; confluent (blocking) 72
 - ``process()``, CPU time (µs/record): kiel 21; aiokafka 18; confluent (asyncio) 16
 
 **kiel is slower**
 
-- Backlog in a web server, p99 event-loop lag (ms): kiel 6.4; confluent (asyncio) 4.5
 - Backlog with keys and headers, CPU time (µs/record): kiel 12; confluent (asyncio) 9.6; confluent (blocking) 9.2
 - Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 2,100; aiokafka 1,700; confluent (blocking) 350
 - Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,300; aiokafka 1,300; confluent (blocking) 310
