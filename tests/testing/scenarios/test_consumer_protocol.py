@@ -309,7 +309,7 @@ async def test_commit_that_crosses_an_epoch_change_is_retried(scenario, cluster,
         else:
             producer = kiel.Producer(cluster.brokers, transactional_id=group, address_map=scenario.proxy.address_map)
             async with producer, producer.transaction(consumer):
-                await producer.produce(unowned, "output")
+                await producer.produce(topic, "output")
         assert error_codes == [codes.STALE_MEMBER_EPOCH]
         assert (await consumer.committed(topic, [record.partition])) == {record.partition: 1}
 
