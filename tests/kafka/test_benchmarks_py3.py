@@ -44,6 +44,7 @@ RESULTS = {
 
 
 @pytest.mark.release
+@pytest.mark.timeout(600)
 def test_failed_scenario_keeps_the_other_results(tmpdir, monkeypatch, capsys):
     needs.kafka()
     monkeypatch.setitem(SCENARIOS, "consume-6", SCENARIOS["consume-6"]._replace(job={"work": "missing"}))
