@@ -214,7 +214,11 @@ class Deployment:
             **pipes,
             **process.OWN_GROUP,
         )
-        stdout, stderr = map(bytes.decode, await command.communicate())
+        try:
+            stdout, stderr = map(bytes.decode, await command.communicate())
+        finally:
+            if command.returncode is None:
+                command.kill()
         summary = f"kiel {' '.join(arguments)} exited with {command.returncode} after {time.time() - began:.1f} s"
         self.log(f"{summary}\n{stdout[:500]}{stderr}")
         assert command.returncode == 0, f"{summary}: {stderr}"
