@@ -52,9 +52,9 @@ def run(test, brokers=1, **settings):
 def test_broker_collects_the_records_of_one_interval(brokers):
     async def test(cluster, consumer):
         delays = await stream(cluster, consumer, 100, 0.002)
-        assert max(delays) <= 0.023
+        assert max(delays) <= 0.022
         assert len(consumer.requests) <= 11 * brokers
-        assert all(0 < each.max_wait_ms <= 22 and each.min_bytes == consumer.max_bytes for each in consumer.requests)
+        assert all(0 < each.max_wait_ms <= 21 and each.min_bytes == consumer.max_bytes for each in consumer.requests)
 
     run(test, brokers)
 
