@@ -23,21 +23,21 @@ Measured on 2027-01-09 with kiel 0.22.0.
 
 .. begin live
 
-=======================================================  ====  ========  ====================  =====  ===================
-\                                                        kiel  aiokafka  confluent (blocking)  floor                ratio
-=======================================================  ====  ========  ====================  =====  ===================
-500 records/s (p50 ms)                                     15       3.4                   1.7    2.0         8.6 (6.5–10)
-500 records/s (p99 ms)                                     31        10                   8.3    9.0        3.7 (1.8–4.9)
-5,000 records/s (CPU µs/record)                            59       110                    49     76  1.2 (0.48–2.4), tie
-5,000 records/s (p50 ms)                                   14       5.2                   3.4    4.6        4.2 (2.4–6.8)
-5,000 records/s (p99 ms)                                   35        15                    13     12        2.6 (2.1–4.5)
-500 records/s, consume_until_closed() (CPU µs/record)     200     1,000                                  0.20 (0.18–0.21)
-500 records/s, consume_until_closed() (p50 ms)             15       2.4                                     6.2 (4.6–7.7)
-500 records/s, consume_until_closed() (p99 ms)             27       7.1                                     3.8 (1.4–5.5)
-5,000 records/s, consume_until_closed() (CPU µs/record)    43       120                                  0.37 (0.17–0.58)
-5,000 records/s, consume_until_closed() (p50 ms)           18       4.6                                     3.9 (3.2–4.9)
-5,000 records/s, consume_until_closed() (p99 ms)           38        13                                     2.9 (2.3–3.8)
-=======================================================  ====  ========  ====================  =====  ===================
+=======================================================  ====  ========  ====================  =====  ====================
+\                                                        kiel  aiokafka  confluent (blocking)  floor                 ratio
+=======================================================  ====  ========  ====================  =====  ====================
+500 records/s (CPU µs/record)                             180     1,100                   230    530  0.77 (0.76–3.3), tie
+500 records/s (p50 ms)                                     13       2.3                   1.2    1.3           11 (1.1–12)
+5,000 records/s (CPU µs/record)                            29       120                    52     80  0.55 (0.51–1.9), tie
+5,000 records/s (p50 ms)                                   16       5.5                   2.9    4.3         5.7 (2.0–6.0)
+5,000 records/s (p99 ms)                                   29        10                   8.7     12         3.3 (1.4–4.2)
+500 records/s, consume_until_closed() (CPU µs/record)     190     1,100                                   0.17 (0.17–0.18)
+500 records/s, consume_until_closed() (p50 ms)             14       2.2                                      6.3 (5.9–7.3)
+500 records/s, consume_until_closed() (p99 ms)             25       5.1                                      4.9 (2.0–5.7)
+5,000 records/s, consume_until_closed() (CPU µs/record)    32       120                                   0.27 (0.26–0.30)
+5,000 records/s, consume_until_closed() (p50 ms)           18       4.9                                      3.7 (3.3–4.0)
+5,000 records/s, consume_until_closed() (p99 ms)           32        12                                      2.7 (2.0–3.9)
+=======================================================  ====  ========  ====================  =====  ====================
 
 Measured on 2027-01-10 with kiel 0.22.0.
 
@@ -45,21 +45,22 @@ Measured on 2027-01-10 with kiel 0.22.0.
 
 .. begin cluster
 
-==============================================  =====  ========  ====================  ====================  =====================
-\                                                kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)                  ratio
-==============================================  =====  ========  ====================  ====================  =====================
-Three brokers, 10 records/s (CPU µs/record)     2,100     1,700                 9,000                   350          5.9 (3.9–6.1)
-Three brokers, 10 records/s (p50 ms)              3.5       3.7                    17                   2.4          1.5 (1.1–1.5)
-Three brokers, 200 records/s (CPU µs/record)    1,300     1,300                   690                   310          4.4 (3.9–4.8)
-Three brokers, 200 records/s (p50 ms)             3.3       3.0                    18                   2.5        1.3 (1.008–1.6)
-Three brokers, 500 records/s (CPU µs/record)      270       820                   270                   230    1.2 (0.96–1.2), tie
-Three brokers, 500 records/s (p50 ms)              22        10                    21                   6.3          3.5 (2.9–8.7)
-Three brokers, 500 records/s (p99 ms)              47        29                    42                    22          2.1 (1.2–4.3)
-Three brokers, 2,000 records/s (CPU µs/record)     74       190                    75                    72  1.018 (0.78–1.2), tie
-Three brokers, 2,000 records/s (p50 ms)            31        19                    29                    12          2.6 (1.9–3.4)
-==============================================  =====  ========  ====================  ====================  =====================
+==============================================  =====  ========  ====================  ====================  ====================
+\                                                kiel  aiokafka  aiokafka (min bytes)  confluent (blocking)                 ratio
+==============================================  =====  ========  ====================  ====================  ====================
+Three brokers, 10 records/s (CPU µs/record)     1,900     1,600                 9,900                   340         5.5 (5.2–6.1)
+Three brokers, 10 records/s (p50 ms)              2.9       3.1                    18                   2.3         1.3 (1.2–1.5)
+Three brokers, 200 records/s (CPU µs/record)    1,300     1,300                   690                   270         4.9 (4.7–5.2)
+Three brokers, 200 records/s (p50 ms)             2.7       2.8                    16                   2.2         1.2 (1.2–1.3)
+Three brokers, 500 records/s (CPU µs/record)      280       880                   300                   230         1.2 (1.1–1.5)
+Three brokers, 500 records/s (p50 ms)              19       9.3                    21                   4.9         3.8 (2.7–5.1)
+Three brokers, 500 records/s (p99 ms)              34        23                    43                    20   1.8 (0.66–2.4), tie
+Three brokers, 2,000 records/s (CPU µs/record)     78       200                    81                    80  0.97 (0.91–1.1), tie
+Three brokers, 2,000 records/s (p50 ms)            29        17                    28                    11         2.5 (2.3–2.8)
+Three brokers, 2,000 records/s (p99 ms)            50        80                    50                    22         2.3 (1.9–2.7)
+==============================================  =====  ========  ====================  ====================  ====================
 
-Measured on 2027-01-09 with kiel 0.22.0.
+Measured on 2027-01-10 with kiel 0.22.0.
 
 .. end cluster
 
@@ -287,23 +288,23 @@ Measured on 2027-01-10 with kiel 0.22.0.
 - Bulk consuming (records/s): kiel 1,800,000; aiokafka 350,000; confluent (asyncio) 590,000; confluent (blocking) 1,000,000; kafka-python 92,000
 - Bulk producing (records/s): kiel 640,000; aiokafka 66,000; kafka-python 21,000
 - Backlog with keys and headers, CPU time (µs/record): kiel 12; aiokafka 18
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 74; aiokafka 190
-- ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 43; aiokafka 120
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 78; aiokafka 200
+- ``consume_until_closed()``, the recommended loop, at 5,000 records/s, CPU time (µs/record): kiel 32; aiokafka 120
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 500; aiokafka 730; confluent (asyncio) 730
 
 **kiel ties**
 
 - Backlog in a web server, p99 event-loop lag (ms): kiel 4.3; aiokafka (yielding) 6.7; confluent (asyncio) 3.6
 - Bulk producing (records/s): kiel 640,000; confluent (blocking) 550,000
-- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 74; confluent (blocking) 72
+- Live traffic on three brokers at 2,000 records/s, CPU time (µs/record): kiel 78; confluent (blocking) 80
 
 **kiel is slower**
 
 - Backlog with keys and headers, CPU time (µs/record): kiel 12; confluent (asyncio) 9.6; confluent (blocking) 9.2
-- Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 2,100; aiokafka 1,700; confluent (blocking) 350
-- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,300; aiokafka 1,300; confluent (blocking) 310
-- Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 31; aiokafka 19; confluent (blocking) 12
-- ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 18; aiokafka 4.6
+- Live traffic on three brokers at 10 records/s, CPU time (µs/record): kiel 1,900; aiokafka 1,600; confluent (blocking) 340
+- Live traffic on three brokers at 200 records/s, CPU time (µs/record): kiel 1,300; aiokafka 1,300; confluent (blocking) 270
+- Live traffic on three brokers at 2,000 records/s, median latency (ms): kiel 29; aiokafka 17; confluent (blocking) 11
+- ``consume_until_closed()`` at 5,000 records/s, median latency (ms): kiel 18; aiokafka 4.9
 - ``process()``, CPU time (µs/record): kiel 36; aiokafka 25; confluent (asyncio) 21; confluent (blocking) 10
 - Awaiting each ``produce()``, CPU time (µs/record): kiel 500; confluent (thread) 320; confluent (blocking) 150
 - The shop at 30 orders/s, CPU time (ms/order): kiel 11; aiokafka 9.0
