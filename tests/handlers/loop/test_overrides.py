@@ -282,24 +282,29 @@ def test_deduplicating_override_drops_no_record_that_the_loop_gave_back(cluster,
 
 @pytest.mark.parametrize("batch", [False, True])
 @on_loop()
-def test_record_that_an_override_converts_only_on_redelivery_is_not_repeated(cluster, logbook, batch):
-    has_failed = False
+def test_override_that_replaces_duplicates_drops_no_record_that_the_loop_gave_back(cluster, logbook, batch):
+    seen = set()
+    errors = [OSError("the database is unavailable")]
     finished = []
 
-    def handle(argument):
-        nonlocal has_failed
-        values = argument if batch else [argument]
-        if 500 in values and not has_failed:
-            has_failed = True
-            raise OSError("the database is unavailable")
-        finished.extend(map(int, values))
+    def blank_duplicates(values):
+        result = [None if each in seen else each for each in values]
+        seen.update(values)
+        return result
 
-    consumer = yield member_with(cluster, lambda values: list(map(str, values)) if has_failed else values)
+    def handle(argument):
+        values = argument if batch else [argument]
+        if 500 in values and errors:
+            raise errors.pop()
+        finished.extend(each for each in values if each is not None)
+
+    consumer = yield member_with(cluster, blank_duplicates)
     loop = kiel.consume_until_closed(consumer, "t", handle, batch=batch)
     yield cluster.caught_up(GROUP, "t")
     yield [consumer.close(), loop]
     assert finished == list(range(1000))
     logbook.expect("the database is unavailable")
+    logbook.expect("Subclass.consume() has omitted redelivered records")
 
 
 @on_loop()
