@@ -1,4 +1,4 @@
-"""kiel's dependencies on the internals of asyncio, Tornado and OpenTelemetry, as listed in DESIGN.md.
+"""kiel's dependencies on the internals of asyncio, Tornado and OpenTelemetry, as listed in kiel/INFERENCES.md.
 
 Each is checked against the installed library. Its fallback is checked with the dependency removed.
 """

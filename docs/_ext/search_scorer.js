@@ -17,7 +17,7 @@ var Scorer = {
     const query = stems(new URLSearchParams(location.search).get("q") || "");
     const words = stems(title);
     const matches = query.filter((word) => words.includes(word)).length;
-    const isReferencePage = !anchor && /^api_|^(api|changelog|upgrade_steps)$/.test(page);
+    const isReferencePage = !anchor && /^api_|^(api|changelog|upgrade_steps|earlier_upgrade_steps)$/.test(page);
     return score + 10 * matches - (isReferencePage ? 11 : 0);
   },
 };

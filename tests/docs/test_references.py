@@ -11,7 +11,8 @@ pytestmark = pytest.mark.slow
 
 ROOT = pathlib.Path(blocks.ROOT)
 PACKAGE_READMES = sorted((ROOT / "kiel").rglob("README.md"))
-CONTRIBUTOR_PAGES = [ROOT / "DESIGN.md", ROOT / "CONTRIBUTING.md", *PACKAGE_READMES]
+CONTRIBUTOR_PAGES = [ROOT / "DESIGN.md", ROOT / "CONTRIBUTING.md", ROOT / "kiel/INFERENCES.md", *PACKAGE_READMES]
+UPGRADE_PAGES = [ROOT / "UPGRADING.md", ROOT / "docs/earlier_upgrade_steps.md"]
 
 # A file's name with any of its folders, or a folder in backticks
 PATH = re.compile(r"(?<![\w*/.-])[\w.][\w./-]*\.(?:py|pyi|pyx|rst|md)\b(?!\.\w)|(?<=`)\w[\w/]*/(?=`)")
@@ -91,9 +92,9 @@ def test_stale_paths_are_found_in_comments_docstrings_and_markdown(known_paths):
     assert unknown_paths(text, known_paths) == ["moved.py", "cluster/sender.py", "coordination/gone/"]
 
 
-def test_links_in_the_contributor_pages_lead_to_existing_files_and_headings():
+def test_links_in_the_contributor_and_upgrade_pages_lead_to_existing_files_and_headings():
     broken = []
-    for page in CONTRIBUTOR_PAGES:
+    for page in CONTRIBUTOR_PAGES + UPGRADE_PAGES:
         for path, anchor in LINK.findall(page.read_text(encoding="utf-8")):
             target = page.parent / path if path else page
             if not target.exists() or (anchor and anchor not in anchors(target)):
