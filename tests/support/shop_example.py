@@ -11,8 +11,14 @@ from tests.support.waiting import until
 
 DIRECTORY = os.path.join(blocks.ROOT, "examples", "shop")
 SERVE = os.path.join(DIRECTORY, "serve.py")
+ALERTS = os.path.join(DIRECTORY, "alerts.yml")
 FILES = {name: blocks.page(os.path.join(DIRECTORY, name)) for name in os.listdir(DIRECTORY) if name.endswith(".py")}
 MODULES = ["validation", "billing", "archive", "handlers", "shop"]
+
+
+def alert_rules(group):
+    """Return the text of a Prometheus rule file with one group of the shipped rules."""
+    return "groups:\n" + re.search(r"(?m)^  - name: %s\n(?:    .*\n)+" % group, blocks.page(ALERTS))[0]
 
 
 def load(*replacements):

@@ -5,7 +5,6 @@ import json
 import re
 import shutil
 import subprocess
-import textwrap
 
 import pytest
 from opentelemetry.sdk.metrics import MeterProvider
@@ -13,8 +12,7 @@ from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
 import kiel
 from kiel.web import instrument
-from tests.docs import blocks
-from tests.support import needs
+from tests.support import needs, shop_example
 from tests.support.metric_scrapes import scrape, value
 from tests.support.processing_helpers import member
 from tests.support.waiting import until
@@ -108,7 +106,7 @@ def series_of(scrapes):
 def test_alert_rules_fire_only_during_trouble(kiel_cluster, logbook, tmp_path):
     if shutil.which("promtool") is None:
         needs.missing("promtool (from Prometheus) is not installed")
-    rules = re.search(r"code-block:: yaml\n\n((?: +.*\n)+)", blocks.page("docs/metrics.rst"))[1]
+    rules = shop_example.alert_rules("kiel-process")
     alerts = re.findall(r"alert: (\w+)", rules)
     scrapes = []
 
@@ -150,7 +148,7 @@ def test_alert_rules_fire_only_during_trouble(kiel_cluster, logbook, tmp_path):
         for minute, names in firing.items()
     ]
     test = {"interval": "1m", "input_series": series_of(scrapes), "promql_expr_test": checks}
-    (tmp_path / "rules.yml").write_text(textwrap.dedent(rules))
+    (tmp_path / "rules.yml").write_text(rules)
     (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [test]}))
     result = subprocess.run(["promtool", "test", "rules", "test.yml"], cwd=tmp_path, capture_output=True, text=True)
     assert len(alerts) == 4 and result.returncode == 0, result.stdout + result.stderr

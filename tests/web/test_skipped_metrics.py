@@ -2,10 +2,8 @@
 
 import asyncio
 import json
-import re
 import shutil
 import subprocess
-import textwrap
 
 import pytest
 from opentelemetry.sdk.metrics import MeterProvider
@@ -13,8 +11,7 @@ from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
 import kiel
 from kiel.web import instrument
-from tests.docs import blocks
-from tests.support import needs
+from tests.support import needs, shop_example
 from tests.support.metric_scrapes import scrape
 from tests.support.schema_consumers import member
 from tests.support.schemas import share_member
@@ -135,8 +132,7 @@ def test_table_counts_invalid_keys_and_values(kiel_cluster, logbook):
 def test_alert_fires_for_each_increase_even_before_first_scrape(kiel_cluster, tmp_path, name):
     if shutil.which("promtool") is None:
         needs.missing("promtool (from Prometheus) is not installed")
-    groups = re.findall(r"code-block:: yaml\n\n((?: +.*\n)+)", blocks.page("docs/metrics.rst"))
-    (rules,) = [each for each in groups if "KielRecordsSkipped" in each]
+    rules = shop_example.alert_rules("kiel-consumer")
     kiel_cluster.produce("t", 1)
 
     async def exported_labels():
@@ -163,7 +159,7 @@ def test_alert_fires_for_each_increase_even_before_first_scrape(kiel_cluster, tm
         }
         for values, firing in cases.items()
     ]
-    (tmp_path / "rules.yml").write_text(textwrap.dedent(rules))
+    (tmp_path / "rules.yml").write_text(rules)
     (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": tests}))
     result = subprocess.run(["promtool", "test", "rules", "test.yml"], cwd=tmp_path, capture_output=True, text=True)
     assert result.returncode == 0, result.stdout + result.stderr
