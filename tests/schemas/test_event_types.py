@@ -189,6 +189,67 @@ async def test_protobuf_consumer_skips_other_event_types(kiel_cluster, registry,
     logbook.expect("Refunded cannot be read as Paid")
 
 
+# The fixed names of tools
+
+TOOL_NAMES = [
+    "KsqlDataSourceSchema",
+    "ConnectDefault",
+    "ConnectDefault1",
+    "Envelope",
+    "Value",
+    "topLevelRecord",
+    "record",
+]
+
+
+@pytest.mark.parametrize("name", TOOL_NAMES)
+@async_test
+async def test_only_type_with_a_tools_name_is_read_as_the_consumers_type(registry, name):
+    written = record("db.payments." + name, id="int")
+    for schema in written, ["null", written]:
+        data = await encode(Avro(registry, schema), {"id": 1})
+        for model in dataclass("Paid", id=int), typed_dict("Paid", id=int), dataclass("Key", id=int):
+            assert await decode(Avro(registry, model=model), data) == model(id=1)
+        assert await decode(Avro(registry, PAID), data) == {"id": 1}
+    kind = message_class("shop." + name, 'name: "tool.proto" ' + message(name, DATA))
+    assert await decode(Protobuf(registry, Paid), await encode(Protobuf(registry, kind), kind(id=1))) == Paid(id=1)
+
+
+@async_test
+async def test_tools_avro_name_counts_where_it_can_tell_types_apart(registry):
+    @dataclasses.dataclass
+    class Payment:
+        __avro_name__ = "db.payments.Value"
+        id: int
+
+    paid = dataclass("Paid", id=int)
+    refund = record("db.refunds.Value", id="int")
+    for schema, options in [
+        (refund, {"model": paid, "subject": "topic-record"}),
+        (refund, {"model": Payment}),
+        (refund, {"model": paid | dataclass("Refunded", id=int)}),
+        ([refund, record("shop.Note", text="string")], {"model": paid}),
+    ]:
+        with pytest.raises(kiel.SchemaError, match="no class for db.refunds.Value"):
+            await decode(Avro(registry, **options), await encode(Avro(registry, schema), {"id": 1}))
+
+
+@pytest.mark.parametrize(
+    "text, own, subject",
+    [
+        ("message Envelope {}", "Paid", "topic-record"),
+        ("message Envelope {} message Other {}", "Paid", "topic"),
+        ("message Value { message Data {} }", "Value.Data", "topic"),
+    ],
+)
+@async_test
+async def test_tools_protobuf_name_counts_where_it_can_tell_types_apart(kiel_registry, registry, text, own, subject):
+    kind = message_class("shop." + own, EVENTS + message("Value", DATA))
+    data = framed(kiel_registry.register("orders-value", text, "PROTOBUF"), b"\0\x08\1")
+    with pytest.raises(kiel.SchemaMismatchError, match="cannot be read as " + own):
+        await decode(Protobuf(registry, kind, subject=subject), data)
+
+
 # JSON Schema
 
 
