@@ -5,13 +5,14 @@ import argparse
 import pytest
 
 from kiel import Record
-from kiel.cli.commands.records import filters
+from kiel.cli.commands.records import filters, schema_registry_options
 from kiel.exc import ConfigurationError
 
 
 def search_for(*flags):
     parser = argparse.ArgumentParser()
     filters.add_to(parser)
+    schema_registry_options.add_to(parser, "decode")
     return filters.Search(parser.parse_args(flags))
 
 
@@ -121,6 +122,37 @@ def test_key_and_header_match_exactly_without_decoding_the_value(flags, key, hea
     search = search_for(*flags)
     assert search.matches(Record("t", 0, 0, 0, "create", key, b"\xff", headers)) is expected
     assert search.undecoded == 0
+
+
+@pytest.mark.parametrize(
+    "argument, key, expected",
+    [
+        ('{"id":1}', b'{"id": 1}', True),
+        ('{"b":"\\u00fc","a":1}', '{"a": 1, "b": "ü"}'.encode(), True),
+        ('{"id":1}', b'{"id": 10}', False),
+        ("ann", b'"ann"', True),
+        ('"ann"', b'"ann"', True),
+        ("7", b'"7"', True),
+        ("true", b"1", False),
+        ("ann", b"not JSON", False),
+        ("null", None, False),
+    ],
+)
+def test_decoded_key_matches_by_its_json_value(argument, key, expected):
+    record = Record("t", 0, 0, 0, "create", key, b"", [])
+    assert search_for("--match-key", argument, "--schema-keys").matches(record) is expected
+
+
+def test_raw_json_key_matches_only_its_bytes():
+    assert not search_for('--match-key={"id":1}').matches(Record("t", 0, 0, 0, "create", b'{"id": 1}', b"", []))
+
+
+def test_search_warns_about_keys_that_have_a_schema_id(capsys):
+    search = search_for("--match-key=ann")
+    assert not search.matches(Record("t", 0, 0, 0, "create", b"\0\0\0\0\1\6ann", b"", []))
+    search.warn_if_undecoded(has_registry=True)
+    warning = capsys.readouterr().err
+    assert "could not decode 1 record(s)" in warning and "pass --schema-keys" in warning
 
 
 def test_header_without_a_value_is_refused():

@@ -25,7 +25,7 @@ def add_to(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="KEY",
-        help="only records with exactly this key; repeat it for any of several keys",
+        help="only records with exactly this key, or this JSON value with --schema-keys; repeat it for several keys",
     )
     parser.add_argument(
         "--match-header",
@@ -52,10 +52,11 @@ class Search:
 
     def __init__(self, args: argparse.Namespace) -> None:
         headers = command_runner.pairs(args.match_header, "--match-header must be NAME=VALUE, such as source=web")
-        self._filters = [_has_key(args.match_key)] if args.match_key else []
+        self._filters = [_has_key(args.match_key, args.schema_keys)] if args.match_key else []
         self._filters += [_has_header(name, value) for name, value in headers]
         self._filters += [_contains(text) for text in args.filter] + [_where(text) for text in args.where]
         self.is_active = bool(self._filters)
+        self._has_raw_key_filter = bool(args.match_key) and not args.schema_keys
         self.undecoded = 0
 
     def matches(self, record: Record) -> bool:
@@ -71,6 +72,7 @@ class Search:
     def warn_if_undecoded(self, has_registry: bool) -> None:
         if self.undecoded:
             hint = "" if has_registry else "; for Avro or JSON Schema, pass --schema-registry URL"
+            hint += "; if keys have a schema, pass --schema-keys" if self._has_raw_key_filter else ""
             text = "the search could not decode %d record(s) as text or JSON, and may have missed matches%s"
             output.warn(text % (self.undecoded, hint))
 
@@ -80,9 +82,19 @@ def _as_bytes(argument: str) -> bytes:
     return argument.encode("utf-8", "surrogateescape")
 
 
-def _has_key(keys: list[str]) -> Filter:
-    wanted = {_as_bytes(key) for key in keys}
-    return lambda record: record.key in wanted
+def _has_key(keys: list[str], is_json: bool) -> Filter:
+    exact = {_as_bytes(key) for key in keys}
+    wanted = [*keys, *map(_parsed, keys)] if is_json else []
+
+    def matches(record: Record) -> bool | None:
+        if record.key is None or record.key in exact:
+            return record.key is not None
+        # A zero byte precedes a schema id.
+        if record.key.startswith(b"\0"):
+            return None
+        return is_json and _is_among(_parsed(record.key), wanted)
+
+    return matches
 
 
 def _has_header(name: str, value: str) -> Filter:
@@ -126,14 +138,25 @@ def _where(text: str) -> Filter:
         found = _parsed(record.value)
         if found is _NOTHING and record.value:
             return None
-        for name in names:
-            found = found.get(name, _NOTHING) if isinstance(found, dict) else _NOTHING
-        # In Python, True == 1.
-        return found is not _NOTHING and any(
-            found == each and isinstance(found, bool) == isinstance(each, bool) for each in wanted
-        )
+        return _is_among(nested_field(found, names, _NOTHING), wanted)
 
     return matches
+
+
+def nested_field(document: Any, names: list[str], default: Any = None) -> Any:
+    """Return the field of parsed JSON at a path, such as ["after", "id"]."""
+    for name in names:
+        if not isinstance(document, dict) or name not in document:
+            return default
+        document = document[name]
+    return document
+
+
+def _is_among(found: Any, wanted: list[Any]) -> bool:
+    # In Python, True == 1.
+    return found is not _NOTHING and any(
+        found == each and isinstance(found, bool) == isinstance(each, bool) for each in wanted
+    )
 
 
 def _parsed(text: str | bytes) -> Any:
