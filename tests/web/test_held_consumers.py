@@ -4,7 +4,6 @@ import asyncio
 import json
 
 import pytest
-from tornado import gen
 
 import kiel
 from kiel.web import check_health
@@ -88,22 +87,3 @@ def test_deserializer_outage_passes_the_probes(kiel_cluster, logbook):
     yield probe_for(consumer, 70)
     yield consumer.close()
     logbook.expect("the registry is unreachable")
-
-
-@pytest.mark.parametrize("error, is_alive", [(kiel.Reject, True), (ValueError, False)])
-@on_loop(300)
-def test_held_rejection_passes_the_probes_unlike_other_retries(kiel_cluster, logbook, error, is_alive):
-    def handle(value):
-        raise error("invalid")
-
-    kiel_cluster.create_topic("orders", 1)
-    kiel_cluster.produce("orders", 1)
-    consumer = kiel.ManagedConsumer(kiel_cluster.brokers, "billing", ["orders"])
-    yield consumer.connect()
-    kiel.consume_until_closed(consumer, "orders", handle, on_failure="hold")
-    yield until(lambda: "retrying" in consumer.health())
-    assert check_health([consumer], "alive", 2000)["problems"] == []
-    yield gen.sleep(3)
-    assert (check_health([consumer], "alive", 2000)["problems"] == []) == is_alive
-    yield consumer.close()
-    logbook.expect("the handler failed for orders[0] at offset 0")

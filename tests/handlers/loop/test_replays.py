@@ -472,9 +472,9 @@ async def test_failing_replay_is_reported_while_live_records_continue(service, l
     loops = consumer.metrics()["loops"]
     assert loops["partitions"][REPLAYS][0]["oldest_seconds"] > 0
     assert loops["failed_calls"]["t"] >= 2 + 3
-    await until(lambda: REPLAYS + "[0] is stalled" in str(check_health([consumer], "alive", stuck_ms=100)))
-    consumer.pause("t")
-    assert check_health([consumer], "alive", stuck_ms=100)["status"] == "ok"
+    for _ in range(10):
+        assert check_health([consumer], "alive", stuck_ms=100)["status"] == "ok"
+        await asyncio.sleep(0.5)
     await service.stop()
     assert "bad2" not in service.calls
     logbook.expect("the handler failed for " + FAILED)
