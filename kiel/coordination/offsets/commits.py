@@ -116,6 +116,10 @@ class Commits:
     def has_pending(self) -> bool:
         return bool(self._queues[PENDING])
 
+    def is_queued(self, tp: TP) -> bool:
+        """Whether ``uncommitted`` has it."""
+        return self._get(tp).queue is not None
+
     def is_left(self, tp: TP) -> bool:
         """Whether it has an uncommitted offset whose automatic commit may still succeed."""
         return self._get(tp).queue in (PENDING, UNKNOWN) or tp in self._in_flight

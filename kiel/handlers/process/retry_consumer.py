@@ -9,11 +9,13 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from tornado.ioloop import IOLoop
 
 from kiel.coordination.offsets import stranded_retry_warning
+from kiel.coordination.partition_lists import chunks
 from kiel.exc import KielError
 from kiel.handlers.failures.failure_topic_admin import needs_permission
 from kiel.handlers.failures.retry_topics import PendingRetryScan, is_follower, original
 from kiel.handlers.process.context import GroupProcessingContext
 from kiel.handlers.process.record_feeder import next_records, retry_or_raise
+from kiel.handlers.process.retry_topic_reader import PARTITIONS_PER_STEP
 from kiel.handlers.tracker import commit_metadata
 from kiel.handlers.tracker.delay_queue import DelayQueue, DueTimes
 from kiel.protocol.records import content_size
@@ -33,9 +35,6 @@ SCAN_RECORDS = 1000
 
 # How long a rebalance waits for scans. Partitions with longer ones start later.
 SCAN_SECONDS = 0.5
-
-# The number of partitions to start per event-loop iteration
-PARTITIONS_PER_ITERATION = 50
 
 # How often to check for new retry topics, which a replay may create
 CHECK_SECONDS = 10.0
@@ -160,19 +159,23 @@ class RetryConsumer:
             # The previous owner's last transaction was decided before its offsets could be fetched.
             extents = await self._reader.extents(led)
         redelivered = await self._redelivered({source: committed[source] for source, _ in new.values()})
-        for count, (tp, (first, end)) in enumerate(extents.items()):
-            if count % PARTITIONS_PER_ITERATION == 0:
-                await asyncio.sleep(0)
-            source, delay = new[tp]
-            if self._context.is_owned(source) and source in redelivered and tp not in self._due_times:
-                offset, text = self._start_of(tp, None if self._recreated.pop(tp, None) else known[tp], first, end)
-                self._begin(tp, source, delay, offset, text, end)
-                if offset < end and (delay or redelivered[source]):
+        for some in chunks(list(extents), PARTITIONS_PER_STEP):
+            await asyncio.sleep(0)
+            starts = {}
+            for tp in some:
+                source, delay = new[tp]
+                if not self._context.is_owned(source) or source not in redelivered or tp in self._due_times:
+                    continue
+                first, end = extents[tp]
+                starts[tp], text = self._start_of(tp, None if self._recreated.pop(tp, None) else known[tp], first, end)
+                self._begin(tp, source, delay, starts[tp], text, end)
+                if starts[tp] < end and (delay or redelivered[source]):
                     source_commit = committed[source]
                     start = source_commit.offset if source_commit else 0
                     self._scans[tp] = PendingRetryScan(
                         source[0], self._group.name, end, start, redelivered[source], self._context.key_of
                     )
+            self._reader.assign(starts)
         return {source for tp, (source, _) in new.items() if tp not in extents or source not in redelivered}
 
     async def _redelivered(self, committed: Mapping[TP, Committed | None]) -> dict[TP, range]:
@@ -208,7 +211,6 @@ class RetryConsumer:
         self._due_times[tp].note_written(end, clock.now())
         self._group.offsets.hold([tp])
         self._tracker.begin(tp, offset, text, end, source, delay)
-        self._reader.assign(tp, offset)
         if tp[0] not in self._reading:
             reading = asyncio.create_task(self._read(tp[0]), eager_start=False)
             self._reading[tp[0]] = reading

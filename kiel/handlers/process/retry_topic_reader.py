@@ -1,17 +1,21 @@
 """A consumer with manually assigned partitions and offsets, used for retry topics."""
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from kiel.clients.consumer import BaseConsumer
 from kiel.consuming.consume_call import PartitionSource
+from kiel.groups.protocol import by_topic
 from kiel.metrics.expired_offsets import ExpiredOffsets
 from kiel.protocol.list_offsets import EARLIEST, LATEST
 from kiel.type_aliases import TP
 
 # Retry topics have little traffic, and their records may stay buffered for a long time.
 PREFETCH_BYTES = 4 * 1024 * 1024
+
+# The number of partitions to start per event-loop iteration
+PARTITIONS_PER_STEP = 100
 
 # How often a wait for witnesses checks whether the group member is closing
 _CLOSE_CHECK_SECONDS = 0.1
@@ -84,11 +88,25 @@ class RetryTopicReader(BaseConsumer):
         end: int | None = self._assignment.assigned_reader(tp).leader.high_watermark
         return end
 
-    def assign(self, tp: TP, offset: int) -> None:
-        """Start reading a partition at `offset`, even if it was paused when it was last assigned."""
-        self._assignment.add(tp[0], [tp[1]])
-        self._assignment.start_at(tp, offset)
-        self.resume(tp[0], [tp[1]])
+    def assign(self, starts: Mapping[TP, int]) -> None:
+        """Start reading partitions at these offsets, even if they were paused when they were last assigned.
+
+        A call may sort all of a topic's partitions, so pass PARTITIONS_PER_STEP at a time.
+        """
+        for topic, partitions in by_topic(starts).items():
+            self._assignment.add(topic, partitions)
+            self.set_paused(topic, partitions, False)
+        for tp, offset in starts.items():
+            self._assignment.start_at(tp, offset)
+
+    def set_paused(self, topic: str, partitions: list[int], is_paused: bool) -> None:
+        """Like ``pause`` and ``resume``, but the reader may be closing."""
+        if is_paused:
+            self._assignment.take_back({(topic, each) for each in partitions})
+            self._fetcher.paused.pause(topic, partitions)
+        else:
+            self._fetcher.paused.resume(topic, partitions, ())
+        self._fetcher.apply_pauses(topic, partitions)
 
     def vanished(self, topic: str) -> bool:
         """Whether the topic has been missing from the metadata long enough to count as deleted."""
