@@ -116,3 +116,23 @@ async def test_batch_of_other_task_is_refused_while_it_runs_and_released_once_it
     await asyncio.wait([task])
     assert await collect(consumer, 6) == [(value, 2) for value in range(6)]
     logbook.expect("was cancelled")
+
+
+@pytest.mark.parametrize("finishes", [False, True])
+@scenario()
+async def test_iterator_dropped_unfinished_after_acceptance_is_reported(queue, logbook, finishes):
+    consumer = await filled(queue)
+    batch = await next_records(consumer)
+    records = iter(batch)
+    next(records)
+    consumer.reject(batch[4])
+    assert await consumer.consume(timeout_ms=0) == []
+    if finishes:
+        assert len(list(records)) == 5
+    del records
+    assert await consumer.consume(timeout_ms=0) == []
+    await consumer.commit()
+    await queue.until_lag(0)
+    if not finishes:
+        (warning,) = logbook.expect("4 records were acknowledged, but the loop over their batch never reached them")
+        assert "give_back()" in warning

@@ -6,6 +6,7 @@ import datetime
 import gc
 import itertools
 import threading
+import weakref
 
 import msgspec
 import pytest
@@ -21,6 +22,7 @@ from tests.support.waiting import until
 ALL = list(range(10))
 LONG_MS = 20000
 STOPPED_LOOP = "a loop over it stopped early"
+DROPPED_LOOP = "records were acknowledged, but the loop over their batch never reached them"
 CANCELLED_TASK = "the task that received it was cancelled"
 
 
@@ -560,3 +562,75 @@ async def test_iterator_that_is_kept_for_later_keeps_its_batch():
         kept = [map(int, await group.batch()), map(int, await group.consumer.consume("t"))]
         assert list(itertools.chain(*kept)) == ALL
     assert group.committed == 10
+
+
+@pytest.mark.parametrize("order", [iter, reversed])
+@pytest.mark.parametrize("in_thread", [False, True])
+@async_test
+async def test_iterator_dropped_after_acknowledgement_is_reported(logbook, order, in_thread):
+    async with member() as group:
+        kept = [map(int, order(await group.batch()))]
+        take(kept[0], 3)
+        assert await group.consumer.consume("t") == []
+        take(kept[0], 1)
+        if in_thread:
+            await asyncio.to_thread(kept.clear)
+        else:
+            kept.clear()
+        assert await group.consumer.consume("t") == []
+    assert group.committed == 10
+    (warning,) = logbook.expect("topic t: 6 " + DROPPED_LOOP)
+    assert "give_back()" in warning
+
+
+@async_test
+async def test_dropped_iterator_is_not_reported_if_another_one_finishes():
+    async with member() as group:
+        batch = await group.batch()
+        peek = iter(batch)
+        values = iter(batch)
+        await group.consumer.consume("t")
+        del peek
+        await group.consumer.consume("t")
+        assert list(values) == ALL
+        del values
+        await group.consumer.consume("t")
+
+
+@pytest.mark.parametrize("offset", [3, 5])
+@async_test
+async def test_dropped_iterator_reports_only_records_before_a_seek(logbook, offset):
+    async with member() as group:
+        batch = await group.batch()
+        group.consumer.pause("t")
+        for value in batch:
+            await group.consumer.consume("t", timeout_ms=0)
+            if value == 3:
+                break
+        group.consumer.seek("t", 0, offset)
+        group.consumer.resume("t")
+        assert await group.batch() == ALL[offset:]
+    if offset == 5:
+        logbook.expect("topic t: 1 " + DROPPED_LOOP)
+
+
+@async_test
+async def test_dropped_iterator_is_not_reported_after_a_seek_before_the_next_call():
+    async with member() as group:
+        values = iter(await group.batch())
+        take(values, 3)
+        group.consumer.seek("t", 0, 3)
+        assert await group.batch() == ALL[3:]
+        del values
+        await group.consumer.consume("t")
+
+
+@async_test
+async def test_kept_iterator_does_not_keep_its_closed_consumer_alive():
+    async with member() as group:
+        values = iter(await group.batch())
+        await group.consumer.consume("t")
+    consumer = weakref.ref(group.consumer)
+    del group
+    await until(lambda: gc.collect() >= 0 and consumer() is None, interval=10, seconds=60)
+    assert list(values) == ALL
