@@ -72,6 +72,17 @@ def test_readiness_requires_connection_and_membership(brokers, logbook):
     logbook.allow("503 GET")
 
 
+def test_details_name_each_consumers_group(brokers):
+    async def scenario():
+        async with kiel.ManagedConsumer(brokers, "billing", ["orders"]) as billing:
+            async with kiel.ManagedConsumer(brokers, "audit", ["orders"]) as audit:
+                details = check_health([billing, audit], details=True)["consumers"]
+                assert [each["group"] for each in details] == ["billing", "audit"]
+                assert details[0]["state"] == billing.health()["state"]
+
+    asyncio.run(scenario())
+
+
 def test_connecting_client_is_live_but_not_ready(on_scripted_cluster, logbook):
     async def scenario(cluster):
         brokers = cluster.addresses

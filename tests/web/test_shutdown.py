@@ -109,7 +109,8 @@ def test_shutdown_waits_for_requests_and_handlers(brokers, tmp_path):
                 await application.get()
             logged = [line for line in application.log().splitlines() if "kiel.shutdown" in line]
             assert "SIGTERM; shutting down with 1 requests" in logged[0]
-            assert [line.split(": ", 1)[1] for line in logged[1:3]] == ["ManagedConsumer: closed", "Producer: closed"]
+            closed = [line.split(": ", 1)[1] for line in logged[1:3]]
+            assert closed == ["ManagedConsumer of group serving: closed", "Producer: closed"]
 
     asyncio.run(scenario())
 
