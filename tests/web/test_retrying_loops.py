@@ -11,7 +11,7 @@ from tests.support.clients import GROUP, connected, consumer_of, member_of
 from tests.support.waiting import until
 
 STUCK_MS = 4000
-SETTINGS = {"retry_backoff_ms": 1000, "heartbeat_interval_ms": 1000}
+SETTINGS = {"retry_backoff_ms": 1000, "heartbeat_interval_ms": 1000, "max_poll_records": 1}
 BOTH = {"alive", "ready"}
 
 
@@ -58,7 +58,12 @@ async def failed_probes(consumer):
 
 @pytest.mark.parametrize(
     "handler, options",
-    [(refuse, {}), (refuse, {"batch": True}), (reject, {"on_failure": "hold"}), (hang, {"handler_timeout_ms": 1000})],
+    [
+        (refuse, {}),
+        (refuse, {"batch": True}),
+        (reject, {"on_failure": "hold"}),
+        (hang, {"handler_timeout_ms": 1000, "batch": True}),
+    ],
     ids=["error", "batch", "rejection", "timeout"],
 )
 @async_test
@@ -74,7 +79,7 @@ async def test_failed_records_pass_both_probes_and_show_their_age(cluster, handl
 @async_test
 async def test_slow_dead_letter_passes_both_probes(cluster, logbook):
     cluster.push_errors("produce", ["NOT_ENOUGH_REPLICAS"] * 1000)
-    consumer = await member_of(cluster, **SETTINGS)
+    consumer = await connected(kiel.ManagedConsumer(cluster.brokers, GROUP, ["t"], **SETTINGS))
     kiel.consume_until_closed(consumer, "t", reject)
     assert await failed_probes(consumer) == set()
     cluster.clear_errors("produce")
