@@ -204,9 +204,10 @@ class AbortedRecordMonitor:
             while not finished.done():
                 if clock.now() >= deadline:
                     raise DeadlineError("could not read %s[%d] in time (api_timeout_ms)" % tp[:2])
-                for record in await reader.consume_records(tp.topic):
-                    yield record.offset
+                records = await reader.consume_records(tp.topic)
                 reader.acknowledge(tp.topic)
+                for record in records:
+                    yield record.offset
             finished.result()
 
     def _warn(self, tp: SharePartition, aborted: range) -> None:

@@ -36,6 +36,26 @@ async def send(brokers, values, **options):
             await producer.produce("flights", value, **options)
 
 
+def test_closing_a_busy_stream_gives_no_advice_about_its_consumer(brokers, kiel_cluster, caplog):
+    async def scenario():
+        def render(record):
+            if not closing:
+                closing.append(asyncio.ensure_future(stream.close()))
+            time.sleep(0.01)  # The stream yields to the event loop within its batch.
+            return "text"
+
+        closing = []
+        stream = TopicStream(brokers, "flights", render=render)
+        await stream.connect()
+        kiel_cluster.produce_many("flights", range(20), partition=0)
+        await until(lambda: closing)
+        await closing[0]
+
+    caplog.set_level("INFO", "kiel")
+    run(scenario())
+    assert "acknowledge(topic)" not in caplog.text
+
+
 def test_browser_starts_with_latest_records_and_resumes_from_event_id(brokers):
     async def scenario():
         await send(brokers, range(20))

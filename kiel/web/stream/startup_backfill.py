@@ -203,12 +203,14 @@ class StartupBackfill:
 
     async def _consume(self, max_records: int) -> list[SizedRecord]:
         try:
-            return list(map(self._measure, await self._consumer.consume_records(self._topic, max_records=max_records)))
+            records = await self._consumer.consume_records(self._topic, max_records=max_records)
         except DeserializationError as error:
             # The next call retries the record after an outage, and otherwise resumes after it.
             if classify(error.cause) != OUTAGE:
                 log.warning("%s; the record is not sent to browsers", error)
             return []
+        self._consumer.acknowledge(self._topic)
+        return list(map(self._measure, records))
 
     def positions(self) -> dict[int, int]:
         """Return {partition: the offset from which the backfill is complete}, including empty partitions."""
