@@ -9,13 +9,15 @@ from typing import Any, Protocol
 from tornado import gen
 
 from kiel.cluster import coordinator
+from kiel.coordination.offsets import LANE as OFFSETS_LANE
 from kiel.coordination.offsets.commits import Committed
 from kiel.exc import KielError
 from kiel.groups.protocol import by_topic, committed_by_topic
 from kiel.protocol import errors
-from kiel.protocol.coordinator import GROUP
+from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
 from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
+from kiel.runtime import futures
 lazy from kiel.cluster.cluster import Cluster
 lazy from kiel.connection.connection import Connection
 lazy from kiel.protocol.schema import Request
@@ -54,6 +56,26 @@ class CoordinatorChannel:
                 raise found
             self._connection = yield self._client.cluster.connection(found, self._lane)
         return self._connection
+
+    @gen.coroutine
+    def locate(self, own_coordinator: int | None, seconds: float) -> Any:
+        """Ask the coordinator of a member's own group, on the connection of its commits, and so open no other.
+
+        If that broker is unknown or does not respond within `seconds`, the next call makes an ordinary lookup.
+        """
+        cluster = self._client.cluster
+        request = GroupCoordinatorRequest(coordinator_keys=[self.group_id], key_type=GROUP)
+        self._connection = None
+        if own_coordinator is None:
+            return
+        try:
+            # A timeout of the request itself would close that connection.
+            found = yield futures.within(seconds, _Lookup(cluster).send({own_coordinator: request}, None, OFFSETS_LANE))
+        except KielError, gen.TimeoutError:
+            return
+        if isinstance(found[own_coordinator], KielError):
+            raise found[own_coordinator]
+        self._connection = yield cluster.connection(found[own_coordinator].node_id, self._lane)
 
     def disconnect(self) -> None:
         """Close the connection, and those to other brokers that remain from the lookup."""
