@@ -26,6 +26,9 @@ lazy from kiel.type_aliases import TP
 # The topic was deleted, or Kafka 0.9 has no offset for the partition.
 _UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
 
+# Some brokers report this for a group id without offsets, for which Apache Kafka lists none.
+_NO_GROUP = errors.named("GROUP_ID_NOT_FOUND").code
+
 
 class HasCluster(Protocol):
     @property
@@ -104,6 +107,8 @@ class CoordinatorChannel:
         group = (yield self.send(OffsetFetchRequest(groups=groups, require_stable=require_stable))).group(self.group_id)
         entries = [(topic.name, each) for topic in group.topics for each in topic.partitions]
         codes = [each.error_code for _, each in entries]
+        if _NO_GROUP in (group.error_code, *codes):
+            return {}
         self.raise_first([group.error_code])
         if all(codes):
             # Old brokers report the group's error on every partition.
