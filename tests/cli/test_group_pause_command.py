@@ -54,6 +54,15 @@ def test_paused_group_is_shown_and_can_be_reset_but_not_deleted(groups):
     assert "paused" not in groups("lag")[1]
 
 
+def test_paused_group_without_offsets_has_a_row(groups, znodes):
+    znodes.ensure_path("/kiel/groups/audit")
+    assert groups("pause audit")[0] == 0
+    for command in "lag audit", "lag":
+        status, out, err = groups(command)
+        (row,) = [line.split() for line in out.splitlines() if line.startswith("audit")]
+        assert (status, row[-1], err) == (0, "(paused)", ""), command
+
+
 @pytest.mark.parametrize("action", ["pause", "resume"])
 @pytest.mark.parametrize("name", ["biling", "billing/members"])
 def test_unknown_group_is_an_error_and_creates_no_znode(groups, znodes, action, name):
@@ -155,6 +164,25 @@ def test_paused_managed_group_is_shown_and_can_be_reset_but_not_deleted(managed)
     assert managed("resume billing") == (0, "billing: resumed\n", "")
     assert "paused" not in managed("lag")[1] and "Empty" in managed("list")[1]
     assert managed("delete billing --yes")[0] == 0
+
+
+@pytest.mark.parametrize("has_expired", [False, True])
+def test_paused_managed_group_without_offsets_has_its_rows(kiel_cluster, managed, has_expired):
+    kiel_cluster.create_topic("other", 1)
+    assert managed("pause billing")[0] == 0
+    # Kafka deletes an empty group without offsets at its next retention check.
+    state = kiel_cluster._store.state
+    state.groups["billing"].offsets.clear()
+    if has_expired:
+        del state.groups["billing"]
+    for command in "lag billing", "lag", "lag billing --topic orders", "lag --topic orders --topic other":
+        status, out, err = managed(command)
+        (row,) = [line.split() for line in out.splitlines()[1:]]
+        assert (status, row[:3], row[-1], err) == (0, ["billing", "orders", "0"], "(paused)", ""), command
+    assert json.loads(managed("lag --json")[1])["billing"]["orders"]["0"]["is_paused"]
+    assert "Paused" in managed("list")[1] and "Paused" in managed("describe billing")[1]
+    assert managed("resume billing")[0] == 0
+    assert ("billing" in managed("list")[1]) != has_expired and "billing" not in managed("lag")[1]
 
 
 def test_lag_shows_a_pause_that_was_only_stored(kiel_cluster, managed, logbook):

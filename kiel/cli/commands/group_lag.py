@@ -14,7 +14,7 @@ from kiel import Admin
 from kiel.cli.commands import command_runner, output, zookeeper_groups, zookeeper_offsets
 from kiel.clients.admin import GroupLag, GroupListing
 from kiel.clients.admin.group_snapshot import for_each
-from kiel.clients.admin.groups import NOT_FOUND, ZOOKEEPER, is_unknown_group
+from kiel.clients.admin.groups import NOT_FOUND, PAUSED, ZOOKEEPER, is_unknown_group
 from kiel.clients.admin.lag_inspector import LagInspector, Owners
 from kiel.clients.admin.per_resource_results import Results, checked, failures, is_error, successes
 from kiel.exc import MOST_NAMED, AdminError, BrokerError, DeadlineError, KielError
@@ -26,6 +26,7 @@ CLEAR = "\x1b[H\x1b[2J"
 
 # {topic: {partition: lag}}
 type Lag = dict[str, dict[int, GroupLag]]
+type DetailedLag = dict[str, dict[int, PartitionLag]]
 
 # {warning about what the table lacks: the error that caused it, if any}
 type Omissions = dict[str, KielError | None]
@@ -76,10 +77,13 @@ async def _show(args: argparse.Namespace, admin: LagInspector) -> None:
         found = successes(results)
         if not found:
             checked(results)
-        if refresh == 0:
-            warnings = await _warnings(args, admin, listed, results)
         omissions: Omissions = {}
-        detailed = await _all_with_details(admin, found, omissions, args.topic)
+        details = await _all_with_details(admin, found, omissions, args.topic)
+        detailed = {name: lag for name, (lag, _) in details.items()}
+        # ZooKeeper does not store the topics of a paused group.
+        only_paused = [name for name, (lag, is_paused) in details.items() if is_paused and not lag]
+        if refresh == 0:
+            warnings = await _warnings(args, admin, listed, results, only_paused)
         if clears_screen:
             output.show(CLEAR + datetime.datetime.now().strftime("%H:%M:%S"))
         rows = [
@@ -88,6 +92,7 @@ async def _show(args: argparse.Namespace, admin: LagInspector) -> None:
             for topic, parts in lag.items()
             for number, each in parts.items()
         ]
+        rows += [(name, *[None] * (len(COLUMNS) - 2), "(paused)") for name in only_paused]
         command_runner.present(args, detailed, COLUMNS, rows)
         if refresh == 0 or clears_screen:
             for text in warnings + sorted(omissions):
@@ -120,11 +125,11 @@ async def _lags(args: argparse.Namespace, admin: LagInspector, groups: list[str]
 
 async def _all_with_details(
     admin: LagInspector, lags: Mapping[str, Lag], omissions: Omissions, topics: list[str] | None
-) -> dict[str, dict[str, dict[int, PartitionLag]]]:
+) -> dict[str, tuple[DetailedLag, bool]]:
     """Look up a few groups at a time, so that none spends its time limit behind the others' fetches."""
     slots = asyncio.Semaphore(CONCURRENT_GROUPS)
 
-    async def look_up(group: str) -> dict[str, dict[int, PartitionLag]]:
+    async def look_up(group: str) -> tuple[DetailedLag, bool]:
         omitted: Omissions = {}
         async with slots:
             detailed = await _with_details(admin, group, lags[group], omitted, topics)
@@ -139,8 +144,8 @@ async def _all_with_details(
 
 async def _with_details(
     admin: LagInspector, group: str, lag: Lag, omissions: Omissions, topics: list[str] | None
-) -> dict[str, dict[int, PartitionLag]]:
-    """Add the ages and owners. Add a warning to `omissions` if some could not be determined."""
+) -> tuple[DetailedLag, bool]:
+    """Return the lag with ages and owners, and whether the group is paused. `omissions` gets what is unknown."""
     ages, owners = await asyncio.gather(_ages(admin, group, lag, omissions), _owners(admin, group, omissions))
     unlisted = {topic for topic, _ in owners.members} - lag.keys()
     if unlisted and not topics and (denied := await admin.denied_topics(unlisted)):
@@ -154,7 +159,7 @@ async def _with_details(
     return {
         topic: {number: detailed((topic, number), each) for number, each in parts.items()}
         for topic, parts in lag.items()
-    }
+    }, owners.is_paused
 
 
 async def _ages(admin: LagInspector, group: str, lag: Lag, omissions: Omissions) -> dict[TP, int]:
@@ -193,13 +198,16 @@ def _committed_topics(lag: Lag) -> list[str]:
 
 
 async def _without_unrelated_topics(admin: Admin, group: str, lag: Lag) -> Lag:
-    """Keep the topics that the group has offsets for, or that are assigned to a member."""
+    """Keep the topics that the group has offsets for, that are assigned to a member, or that it has paused."""
     related = set(_committed_topics(lag))
     if related == set(lag):
         return lag
     try:
-        for member in (await admin.describe_groups(group))[group].members:
+        described = (await admin.describe_groups(group))[group]
+        for member in described.members:
             related.update(member.partitions)
+        if described.state == PAUSED and described.kind != ZOOKEEPER:
+            related.update(await admin.lag(group))
     except AdminError as error:
         if not is_unknown_group(error):
             # The members are unknown, so they may consume any of the topics.
@@ -208,7 +216,7 @@ async def _without_unrelated_topics(admin: Admin, group: str, lag: Lag) -> Lag:
 
 
 async def _warnings(
-    args: argparse.Namespace, admin: Admin, listed: Mapping[str, GroupListing], results: Results
+    args: argparse.Namespace, admin: Admin, listed: Mapping[str, GroupListing], results: Results, paused: list[str]
 ) -> list[str]:
     warnings = [] if args.groups else [zookeeper_groups.unlisted_warning(args, admin)]
     failed = failures(results)
@@ -223,7 +231,7 @@ async def _warnings(
     by_storage = await for_each(names, storage_warning)
     warnings += by_storage.values()
     # Kafka omits the offsets of such topics without an error.
-    empty = [name for name, lag in successes(results).items() if not (lag or by_storage.get(name))]
+    empty = [name for name, lag in successes(results).items() if not (lag or name in paused or by_storage.get(name))]
     if empty:
         warnings.append(_NO_TOPICS % ", ".join("group " + name for name in empty[:MOST_NAMED]))
     return [text for text in warnings if text]

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kiel.clients.admin import Admin
-from kiel.clients.admin.groups import SHARE, is_managed, is_unknown_group
+from kiel.clients.admin.groups import SHARE, is_unknown_group
 from kiel.clients.admin.per_resource_results import Results, successes
 from kiel.clients.admin.request_router import Routes
 from kiel.coordination.members import pause_marker
@@ -99,7 +99,7 @@ class GroupSnapshot(Admin):
         commits = await for_each(names, lambda name: self._within(deadline, self._committed(name, deadline, tps)))
         snapshot.commits.update(successes(commits))
         if pause_marker.is_supported(self.cluster):
-            await self._read_unmarked([name for name in names if is_managed(described[name])], deadline)
+            await self._read_unmarked([name for name in names if pause_marker.fits(name)], deadline)
         if self._observer is not None:
             snapshot.zookeeper.update(successes(await for_each(names, lambda n: self._zookeeper_state(n, deadline))))
 
