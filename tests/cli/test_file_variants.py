@@ -99,6 +99,7 @@ def produce(request, kiel_cluster, kiel_cli, tmpdir):
         before = len(kiel_cluster.values("people", deserializer=bytes))
         tmpdir.join(name).write_binary(data)
         source = [tmpdir.join(name)] if request.param == "file" else ["--format", "csv"] * name.endswith(".csv")
+        source += ["--header-line", 1] * name.endswith(".csv")
         status, _, errors = kiel_cli(kiel_cluster, "produce", "people", *source, *flags, data=data)
         return status, errors, [each.decode() for each in kiel_cluster.values("people", deserializer=bytes)[before:]]
 

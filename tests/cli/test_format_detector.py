@@ -39,7 +39,9 @@ def values(data, name="standard input", **settings):
 
 
 def documents(data, **settings):
-    """Return the values of a file as parsed JSON documents."""
+    """Return the values of a file as parsed JSON documents. By default, its header is on line 1."""
+    if not settings.keys() & {"key", "columns"}:
+        settings.setdefault("header", 1)
     return [json.loads(value) for value in values(data, settings.pop("name", "people.csv"), **settings)]
 
 
@@ -100,6 +102,12 @@ def test_empty_file_has_no_records():
     for data in ("", "\n\n", "\ufeff"):
         assert values(data) == []
         assert values(data, "people.csv") == []
+
+
+@pytest.mark.parametrize("settings", [{"header": 1}, {"header": 1, "columns": ["id"]}, {"key": "id"}])
+@pytest.mark.parametrize("data", ["", "\n", "\ufeff", "id", "id\n"])
+def test_csv_without_rows_has_no_records(data, settings):
+    assert values(data, "people.csv", **settings) == []
 
 
 def test_invalid_utf8_line_is_rejected_with_line_number():
@@ -208,8 +216,8 @@ def test_restore_rejects_only_invalid_line(line, reason):
 
 
 def test_csv_row_becomes_json_object_keyed_by_header():
-    assert values(PEOPLE_CSV, "people.csv") == [b'{"id": "1", "name": "Ann"}', b'{"id": "2", "name": "Bob"}']
-    assert values(PEOPLE_CSV, format="csv") == [b'{"id": "1", "name": "Ann"}', b'{"id": "2", "name": "Bob"}']
+    assert values(PEOPLE_CSV, "people.csv", header=1) == [b'{"id": "1", "name": "Ann"}', b'{"id": "2", "name": "Bob"}']
+    assert values(PEOPLE_CSV, format="csv", header=1) == [b'{"id": "1", "name": "Ann"}', b'{"id": "2", "name": "Bob"}']
     assert read(PEOPLE_CSV, "people.csv", key="name")[1:3] == ([b"Ann", b"Bob"], [2, 3])
 
 
@@ -230,15 +238,33 @@ def test_csv_row_becomes_json_object_keyed_by_header():
         PEOPLE_CSV.replace("\n", ",\n"),
         '"id","name"\n"1","Ann"\n"2","Bob"\n',
         "sep=;\n" + PEOPLE_CSV.replace(",", ";"),
-        "Our people\n\n" + PEOPLE_CSV,
-        ",Our people\n,\n" + PEOPLE_CSV,
-        "Our people,\n" + PEOPLE_CSV,
-        "Our people,\n,\n" + PEOPLE_CSV,
     ],
 )
-def test_csv_dialects_and_title_rows_yield_same_records(text):
-    assert documents(text) == [ANN, BOB]
+def test_csv_dialects_yield_same_records(text):
+    assert documents(text) == documents(text, key="id") == [ANN, BOB]
     assert documents(text.encode("utf-16"), encoding="utf-16") == [ANN, BOB]
+
+
+@pytest.mark.parametrize("delimiter", csv_parser.DELIMITERS)
+@pytest.mark.parametrize("title", ["People\n", "People\n2024\n\n", ",People\n,\n", "People,\n", '"All, 2024",\n,\n'])
+def test_key_column_finds_the_header_below_a_title(title, delimiter):
+    assert documents((title + PEOPLE_CSV).replace(",", delimiter), key="ID") == [ANN, BOB]
+
+
+def test_title_may_contain_another_delimiter():
+    assert documents("People, 2024\n\n" + PEOPLE_CSV.replace(",", ";"), key="id") == [ANN, BOB]
+
+
+@pytest.mark.parametrize("text", ["Ann,Oslo\nname,Lyon\nCy,Graz\n", "Ann\nname\nCy\n"])
+def test_key_column_in_a_later_data_row_is_not_a_header(text):
+    assert "no header with the --key column; line 1 is 'Ann" in error_message(text, "people.csv", key="name")
+
+
+def test_missing_key_column_in_an_endless_pipe_is_reported():
+    reader = format_detector.FormatDetector("standard input", format_detector.Settings(format="csv", key="uid"))
+    with pytest.raises(UsageError, match="no header with the --key column"):
+        for _ in range(csv_parser.SEARCHED_ROWS):
+            reader.read(b"1,Ann\n", False)
 
 
 @pytest.mark.parametrize(
@@ -263,7 +289,7 @@ def test_csv_cell_text_is_preserved():
         {"a": " 007 ", "b": "two\nlines"},
         {"a": '5" pipe', "b": "%s"},
     ]
-    assert read(text, "a.csv")[2] == [2, 3, 5]
+    assert read(text, "a.csv", header=1)[2] == [2, 3, 5]
 
 
 def test_csv_column_names_may_contain_quotes_commas_and_percent_signs():
@@ -273,7 +299,7 @@ def test_csv_column_names_may_contain_quotes_commas_and_percent_signs():
 def test_long_multiline_first_csv_row_is_one_record():
     text = "\n".join(str(number) for number in range(300))
     for chunk_size in (None, 500):
-        found = read('id,text\n1,"%s"\n2,b\n' % text, "a.csv", chunk_size)
+        found = read('id,text\n1,"%s"\n2,b\n' % text, "a.csv", chunk_size, header=1)
         assert [json.loads(value)["text"] for value in found[0]] == [text, "b"]
         assert found[2] == [2, 302]
     assert documents("\n" * 300 + PEOPLE_CSV) == [ANN, BOB]
@@ -283,10 +309,8 @@ def test_single_column_csv_yields_one_record_per_nonblank_row():
     assert documents("name\nAnn\n  \nBob\n") == [{"name": "Ann"}, {"name": "Bob"}]
 
 
-@pytest.mark.parametrize("chunk_size", [None, 1])
-def test_title_above_one_column_is_not_the_header(chunk_size):
+def test_header_line_selects_the_header_of_one_column():
     text = "Subscribers\n\nname\nAnn\nBob\n"
-    assert "--header-line 1, or --header-line 3" in error_message(text, "people.csv", chunk_size=chunk_size)
     assert documents(text, header=3) == [{"name": "Ann"}, {"name": "Bob"}]
     assert documents("name\n\nAnn\nBob\n", header=1) == [{"name": "Ann"}, {"name": "Bob"}]
     assert documents("name\r\r\nAnn\r\r\nBob\r\r\n") == [{"name": "Ann"}, {"name": "Bob"}]
@@ -298,14 +322,13 @@ def test_occasional_delimiter_does_not_split_single_column_csv(names):
 
 
 @pytest.mark.parametrize("rows", ["Ann;Anna\nBob;Rob", "Ann\nBob;Rob", "Ann\nBob\n\nCid;Sid"])
-def test_suggested_header_line_option_keeps_all_rows_of_single_column_csv(rows):
+def test_header_line_keeps_all_rows_of_single_column_csv(rows):
     text = "name\n%s\n" % rows
-    assert "as in --header-line 1," in error_message(text, "people.csv")
     assert documents(text, header=1) == [{"name": name} for name in rows.split()]
 
 
 def test_unquoted_comma_in_one_column_rejects_only_its_row():
-    sent, _, _, ((line, cause),) = read("name\nAnn\nRoe, Bob\nCid\n", "people.csv")
+    sent, _, _, ((line, cause),) = read("name\nAnn\nRoe, Bob\nCid\n", "people.csv", header=1)
     assert (len(sent), line) == (2, 3) and "quote the value" in cause
 
 
@@ -314,7 +337,7 @@ def test_csv_with_only_header_has_no_records():
 
 
 def test_csv_row_with_wrong_column_count_is_rejected_with_line_number():
-    found = read("id,name\n1,Ann\n2\n3,Cid,x\n4,Dan\n", "people.csv")
+    found = read("id,name\n1,Ann\n2\n3,Cid,x\n4,Dan\n", "people.csv", header=1)
     assert found[2] == [2, 5]
     assert found[3] == [
         (3, "the row has 1 column but the header has 2: '2'"),
@@ -340,7 +363,7 @@ def test_csv_row_with_wrong_column_count_is_rejected_with_line_number():
 def test_rejected_multiline_csv_row_is_skipped_entirely(row, before, chunk_size, monkeypatch):
     monkeypatch.setattr(csv_parser, "MAX_CELL_LENGTH", 100)
     text = "id,name\n%s%s\n2,Bob\n" % (before, row)
-    sent, _, lines, ((line, cause),) = read(text, "people.csv", chunk_size)
+    sent, _, lines, ((line, cause),) = read(text, "people.csv", chunk_size, header=1)
     assert [json.loads(value)["name"] for value in sent] == ["Zoe"] * bool(before) + ["Bob"]
     assert (line, lines[-1]) == (3 if before else 2, text.count("\n"))
     assert ("next %d line" % row.count("\n") in cause) == ("\n" in row)
@@ -349,7 +372,7 @@ def test_rejected_multiline_csv_row_is_skipped_entirely(row, before, chunk_size,
 @pytest.mark.parametrize("chunk_size", [None, 1, 9])
 @pytest.mark.parametrize("rest", ["3,Cid\n4,Dan\n5,Eve\n", '3,"Cid"\n4,"Dan\n5,inner"\n'])
 def test_unclosed_quote_rejects_the_rest_of_the_file(rest, chunk_size):
-    sent, _, _, ((line, cause),) = read('id,name\n1,Ann\n2,"Bob\n' + rest, "people.csv", chunk_size)
+    sent, _, _, ((line, cause),) = read('id,name\n1,Ann\n2,"Bob\n' + rest, "people.csv", chunk_size, header=1)
     assert [json.loads(value) for value in sent] == [ANN]
     assert line == 3 and cause.startswith("unclosed quote") and "next 3 line" in cause
 
@@ -358,7 +381,7 @@ def test_unclosed_quote_rejects_the_rest_of_the_file(rest, chunk_size):
 def test_unclosed_quote_in_an_endless_pipe_is_reported(monkeypatch, start, line):
     monkeypatch.setattr(csv_parser, "MAX_CELL_LENGTH", 100)
     monkeypatch.setattr(csv_parser, "MAX_LINE_LENGTH", 1000)
-    reader = format_detector.FormatDetector("standard input", format_detector.Settings(format="csv"))
+    reader = format_detector.FormatDetector("standard input", format_detector.Settings(format="csv", header=1))
     with pytest.raises(UsageError, match="line %d: unclosed quote" % line):
         for chunk in [start] + ["2,Bob\n" * 10] * 30:
             assert not reader.read(chunk.encode(), False).values
@@ -370,21 +393,28 @@ def test_unclosed_quote_in_an_endless_pipe_is_reported(monkeypatch, start, line)
         ("a,b;c\n1,2;3\n", "line 1 could be ',' or ';'; set --delimiter"),
         ("a,b,a\n1,2,3\n", "duplicate column 'a'"),
         ("a,,b\n0,1,2\n", "column 2 has no name"),
-        ("People\nid,name\n1,Ann\n2,Bob\n", "--header-line 2"),
-        ("People, 2024\nid,name,age\n1,Ann,7\n2,Bob,8\n", "--header-line"),
-        ("name\nDoe, Ann\nRoe, Bob\n", "--header-line"),
-        (",name\na,Ann\n", "--header-line 1"),
-        ("price\n1,5\n2,5\n", "--header-line"),
-        ("1,2\n3,4\n", "--header-line"),
+        ("People\n\nid;name\n1;Ann\n", "--header-line 3 if it is a title"),
+        (",People\n,\nid,name\n1,Ann\n", "--header-line 3 if it is a title"),
     ],
 )
 def test_ambiguous_csv_header_or_delimiter_raises_error(text, message):
-    assert message in error_message(text, "people.csv")
+    for chunk_size in None, 1:
+        assert message in error_message(text, "people.csv", chunk_size=chunk_size, header=1)
+
+
+def test_header_line_at_a_title_of_several_lines_sends_nothing():
+    text = "People\nExported in May\n\nid;name\n1;Ann\n"
+    assert "--header-line 4 if it is a title" in error_message(text, "people.csv", header=1)
+
+
+def test_row_below_the_header_chooses_between_delimiters():
+    assert documents("id;price, EUR\n1;5\n") == [{"id": "1", "price, EUR": "5"}]
 
 
 def test_header_line_and_delimiter_options_resolve_ambiguous_csv():
     assert documents("People\n" + PEOPLE_CSV, header=2) == [ANN, BOB]
-    assert read("People\n2024\n\n" + PEOPLE_CSV, "people.csv", header=2)[2] == [5, 6]
+    assert read("People\n2024\n\n" + PEOPLE_CSV, "people.csv", header=4)[2] == [5, 6]
+    assert documents("name\n\nAnn;Bob\n", delimiter=",") == [{"name": "Ann;Bob"}]
     assert documents("People, 2024\nid,name,age\n1,Ann,7\n", header=2) == [{"id": "1", "name": "Ann", "age": "7"}]
     assert documents("name\nDoe, Ann\nRoe, Bob\n", delimiter="\t") == [{"name": "Doe, Ann"}, {"name": "Roe, Bob"}]
     assert documents(",name\na,Ann\n", header=1) == [{"index": "a", "name": "Ann"}]
@@ -397,14 +427,15 @@ def test_header_line_beyond_end_of_file_raises_error():
 
 
 def test_csv_row_is_returned_before_end_of_input():
-    reader = format_detector.FormatDetector("standard input", format_detector.Settings(format="csv"))
+    reader = format_detector.FormatDetector("standard input", format_detector.Settings(format="csv", header=1))
     assert reader.read(b"id,name\n", False).values == ()
     assert reader.read(b"1,Ann\n", False).values == [b'{"id": "1", "name": "Ann"}']
     assert reader.read(b"2,Bob\n", False).values == [b'{"id": "2", "name": "Bob"}']
 
 
 def test_unknown_key_column_error_lists_available_columns():
-    assert "not found; available columns: 'id', 'name'" in error_message(PEOPLE_CSV, "people.csv", key="uid")
+    assert "line 1 is 'id,name'" in error_message(PEOPLE_CSV, "people.csv", key="uid")
+    assert "available columns: 'id', 'name'" in error_message(PEOPLE_CSV, "people.csv", key="uid", header=1)
 
 
 def test_key_column_ignores_case_unless_that_is_ambiguous():
@@ -413,35 +444,14 @@ def test_key_column_ignores_case_unless_that_is_ambiguous():
     assert "'ID' or 'Id'" in error_message("ID,Id\n1,2\n", "people.csv", key="id")
 
 
-@pytest.mark.parametrize(
-    "text",
-    [
-        "1,Ann\n2,Bob\n",
-        "1,Ann\n",
-        "Ann;$19.99\nBob;free\n",
-        "2026-03-04T10:00Z,hall\n",
-        "ORD-17,Ann\nORD-203,Bob\n",
-        "ann,paid\nbo,open\ncy,paid\n",
-        "Ann,ann@example.org\nBob,bob@example.org\n",
-        "Ann,https://example.org/a\nBob,\n",
-        "Ann,TRUE\nBob,FALSE\n",
-        "f81d4fae-7dec-11d0-a765-00a0c91e6bf6,Ann\n",
-        "Orders\n\nORD-17,Ann\nORD-203,Bob\n",
-        "17\n18\n",
-        "ann@example.org\nbob@example.org\n",
-    ],
-)
-def test_first_row_that_looks_like_data_is_questioned(text):
-    message = error_message(text, "export.csv")
-    assert all(each in message for each in ("looks like data", "--columns", "--header-line"))
+@pytest.mark.parametrize("row", ["Ann,Berg,Oslo", "9f86d081;open", "ann", "1,Ann", "id,name"])
+def test_csv_without_a_stated_header_sends_nothing(row):
+    for chunk_size in None, 1:
+        message = error_message("\n%s\n%s\n" % (row, row.upper()), "export.csv", chunk_size=chunk_size)
+        assert all(each in message for each in ("line 2 is %r" % row, "--header-line 2", "--columns"))
 
 
-@pytest.mark.parametrize("header", ["#,%", "address1,address2", "Q1 2026,@timestamp", "2nd name,CO2 (ppm)"])
-def test_column_names_with_digits_or_symbols_are_a_header(header):
-    assert documents(header + "\n1,2\n") == [dict(zip(header.split(","), "12"))]
-
-
-def test_header_line_confirms_a_header_that_looks_like_data():
+def test_header_may_have_numeric_column_names():
     assert documents("country,2025\nPeru,7\n", header=1) == [{"country": "Peru", "2025": "7"}]
 
 
@@ -481,7 +491,7 @@ def test_columns_option_accepts_one_column_a_multiline_cell_and_no_rows():
         ("\n1;Ann;Oslo\n", "line 2: the row has 3 column"),
         ("1;19,99\n", "set --delimiter"),
         ('1,"Ann\n', "unclosed quote"),
-        ("ID,Name\n1,Ann\n", "omit --columns"),
+        ("ID,Name\n1,Ann\n", "is a header, not a record; pass --header-line 1"),
     ],
 )
 def test_first_row_that_contradicts_the_columns_option_raises(text, message):
@@ -539,8 +549,9 @@ def test_error_messages_escape_control_characters():
     messages += [
         error_message(PEOPLE_CSV, "people.csv", key=text),
         error_message("%s,%s\n1,2\n" % (text, text), text + ".csv"),
+        error_message("%s,%s\n1,2\n" % (text, text), "people.csv", header=1),
     ]
-    assert len(messages) == 3
+    assert len(messages) == 4
     assert not [each for each in messages if "\x1b" in each or "\u202e" in each]
 
 

@@ -145,6 +145,7 @@ def test_csv_cell_gets_the_type_of_its_field(registry, kind, cell, value):
 def test_produce_encodes_csv_with_avro_schema_from_json_file(shell, kiel_cluster, registry, tmp_path):
     (tmp_path / "order.json").write_text("// Avro\n" + json.dumps(record("Order", id="int", zip="string")))
     options = "--schema-file", tmp_path / "order.json", "--schema-header", "target-sr-cluster=lsrc-1"
+    options += "--header-line", 1
     status, _, errors = shell("produce", "orders", *options, text="id,zip\n7,01234\nx,1\n", extension="csv")
     assert status == 1 and "line 3" in errors and "field id" in errors
     assert kiel_cluster.values("orders", Avro(registry)) == [{"id": 7, "zip": "01234"}]
