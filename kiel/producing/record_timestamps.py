@@ -3,9 +3,11 @@
 import calendar
 import datetime
 import numbers
+import time
 from typing import Any
 
 from kiel.exc import ConfigurationError
+from kiel.protocol.records.pure import NO_TIMESTAMP
 from kiel.runtime import times
 
 _TOO_EARLY = (
@@ -35,6 +37,9 @@ def record_timestamp(value: Any) -> int:
         return int(value)
     if isinstance(value, numbers.Real) and not isinstance(value, bool):
         number: Any = value
+        if number == NO_TIMESTAMP and isinstance(value, numbers.Integral):
+            # A consumed record without a timestamp is forwarded as with None.
+            return int(time.time() * 1000)
         if 0 <= number < 10**10:
             raise ConfigurationError(_TOO_EARLY % (value,))
         if 10**14 <= number < 2**63:
