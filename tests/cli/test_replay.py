@@ -10,6 +10,7 @@ from kiel.handlers.process import retry_consumer
 from tests.support import commands
 from tests.support.embedded import embedded_cluster
 from tests.support.processing_helpers import REAL_CONSUMER_DEFAULTS
+from tests.support.replays import without_waits
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -17,7 +18,7 @@ pytestmark = pytest.mark.slow
 
 def replay_output(home, cluster, *arguments):
     status, out, err = commands.run(home, commands.command_line(cluster, "replay", "dlq.shop.baskets", *arguments))
-    assert (status, err) == (0, "")
+    assert (status, without_waits(err)) == (0, "")
     return out.decode()
 
 

@@ -12,6 +12,7 @@ from kiel.schemas import Avro, Registry
 from tests.support import commands, secured
 from tests.support.clients import connected, grouped_member_of, member_of
 from tests.support.old_kafka import OldKafka
+from tests.support.replays import without_waits
 from tests.support.schemas import record
 from tests.support.waiting import until
 
@@ -70,7 +71,7 @@ class Service:
     async def replay(self):
         line = commands.command_line(self._servers, "replay", f"dlq.{self.name}.{self.name}")
         status, _, err = await asyncio.to_thread(commands.run, self._home, line)
-        return status, err
+        return status, without_waits(err)
 
     async def until_replayed(self):
         await until(lambda: len(self.replayed) == RECORDS // 2, 120)

@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import re
 
 import kiel
 from kiel.cli.commands import replay as replay_command
@@ -20,6 +21,11 @@ async def replay(brokers, topic, **client_settings):
     await _QuietReplay(
         parser.parse_args(["replay", topic, "--no-schema-registry"]), dict(client_settings, brokers=brokers)
     ).run()
+
+
+def without_waits(stderr):
+    """Remove the lines that say what the command waits for. Whether it has to wait depends on timing."""
+    return re.sub(r"(?m)^waiting up to .*\n", "", stderr)
 
 
 def take_replays(brokers, group, topic):

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kiel import Admin
+from kiel.cli.commands import output
 from kiel.coordination.starts.zookeeper_offsets import can_store_offsets_in_zookeeper
 from kiel.exc import AuthorizationError, KielError
 from kiel.runtime import clock
@@ -17,6 +18,7 @@ from kiel.runtime import clock
 WAIT_SECONDS = 25.0
 POLL_SECONDS = 0.25
 
+WAITING = "waiting up to %.0f s for a member of group %s to read %s[%d]; do not start another replay meanwhile"
 NO_READER = (
     "no member of group %s reads %s[%d]. The owner of that partition must be running, not paused, and have the Read "
     "permission on that topic. It must use process(), or consume_until_closed() of kiel 0.22 or later, on a "
@@ -40,15 +42,25 @@ class ReplayReaders:
         await self._kafka.close()
         await self._zookeeper.close()
 
-    async def is_read(self, group: str, topic: str, partition: int) -> bool:
-        """Wait until the group has an offset for the partition. All partitions of a topic share one time limit."""
+    def is_read(self, group: str, topic: str, partition: int) -> bool:
+        return partition in self._read[group, topic]
+
+    async def wait(self, group: str, topic: str, partition: int) -> bool:
+        """Wait until the group has an offset for the partition, and return whether that took any waiting.
+
+        All partitions of a topic share one time limit.
+        """
         read = self._read.setdefault((group, topic), set())
         deadline = self._deadlines.setdefault((group, topic), clock.now() + WAIT_SECONDS)
+        has_waited = False
         while partition not in read and clock.now() < deadline:
             read.update(await self._partitions_read(group, topic))
             if partition not in read:
+                if not has_waited:
+                    output.note(WAITING % (max(deadline - clock.now(), 1), group, topic, partition))
+                has_waited = True
                 await asyncio.sleep(POLL_SECONDS)
-        return partition in read
+        return has_waited
 
     async def _partitions_read(self, group: str, topic: str) -> set[int]:
         await self._kafka.connect()
