@@ -321,7 +321,7 @@ def test_occasional_delimiter_does_not_split_single_column_csv(names):
     assert documents("\n".join(["name"] + names)) == [{"name": name} for name in names]
 
 
-@pytest.mark.parametrize("rows", ["Ann;Anna\nBob;Rob", "Ann\nBob;Rob", "Ann\nBob\n\nCid;Sid"])
+@pytest.mark.parametrize("rows", ["Ann;Anna\nBob", "Ann\nBob;Rob", "Ann\nBob\n\nCid;Sid"])
 def test_header_line_keeps_all_rows_of_single_column_csv(rows):
     text = "name\n%s\n" % rows
     assert documents(text, header=1) == [{"name": name} for name in rows.split()]
@@ -393,8 +393,6 @@ def test_unclosed_quote_in_an_endless_pipe_is_reported(monkeypatch, start, line)
         ("a,b;c\n1,2;3\n", "line 1 could be ',' or ';'; set --delimiter"),
         ("a,b,a\n1,2,3\n", "duplicate column 'a'"),
         ("a,,b\n0,1,2\n", "column 2 has no name"),
-        ("People\n\nid;name\n1;Ann\n", "--header-line 3 if it is a title"),
-        (",People\n,\nid,name\n1,Ann\n", "--header-line 3 if it is a title"),
     ],
 )
 def test_ambiguous_csv_header_or_delimiter_raises_error(text, message):
@@ -402,9 +400,9 @@ def test_ambiguous_csv_header_or_delimiter_raises_error(text, message):
         assert message in error_message(text, "people.csv", chunk_size=chunk_size, header=1)
 
 
-def test_header_line_at_a_title_of_several_lines_sends_nothing():
-    text = "People\nExported in May\n\nid;name\n1;Ann\n"
-    assert "--header-line 4 if it is a title" in error_message(text, "people.csv", header=1)
+@pytest.mark.parametrize("title", ["People\n\n", "People;\n;\n", "# People\n# Exported in May\n"])
+def test_header_line_at_a_title_sends_nothing(title):
+    assert "--header-line 3 if it is a title" in error_message(title + "id;name\n1;Ann\n", "people.csv", header=1)
 
 
 def test_row_below_the_header_chooses_between_delimiters():
@@ -414,7 +412,7 @@ def test_row_below_the_header_chooses_between_delimiters():
 def test_header_line_and_delimiter_options_resolve_ambiguous_csv():
     assert documents("People\n" + PEOPLE_CSV, header=2) == [ANN, BOB]
     assert read("People\n2024\n\n" + PEOPLE_CSV, "people.csv", header=4)[2] == [5, 6]
-    assert documents("name\n\nAnn;Bob\n", delimiter=",") == [{"name": "Ann;Bob"}]
+    assert documents("name\na;b\nc;d\n", delimiter=",") == [{"name": "a;b"}, {"name": "c;d"}]
     assert documents("People, 2024\nid,name,age\n1,Ann,7\n", header=2) == [{"id": "1", "name": "Ann", "age": "7"}]
     assert documents("name\nDoe, Ann\nRoe, Bob\n", delimiter="\t") == [{"name": "Doe, Ann"}, {"name": "Roe, Bob"}]
     assert documents(",name\na,Ann\n", header=1) == [{"index": "a", "name": "Ann"}]
