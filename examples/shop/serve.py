@@ -76,7 +76,8 @@ def listen(host, port):
     address = "%s:%d" % sockets[0].getsockname()[:2]
     print("Order at http://%s/ or with curl. Ctrl-C stops the shop.\n" % address)
     print("    curl -L -d item=book %s/orders" % address)
-    print("    curl %s/health/ready\n" % address, flush=True)
+    print("    curl %s/health/ready" % address)
+    print("    curl %s/metrics\n" % address, flush=True)
     return sockets
 
 

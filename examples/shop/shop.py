@@ -6,7 +6,7 @@ import kiel
 from archive import Archive
 from billing import Billing
 from handlers import CreateOrder, OrderForm, RecentInvoices, WaitForInvoice
-from kiel.web import HealthHandler
+from kiel.web import HealthHandler, MetricsHandler
 
 
 class Shop:
@@ -15,11 +15,14 @@ class Shop:
             connect_in_background=True,  # start even if Kafka is down
             fast_failover=True,  # leave a dead broker after the leader election
         )
-        producer = kiel.Producer(brokers, delivery_timeout_ms=5000, **common)
+        producer = kiel.Producer(
+            brokers, client_id="producer", delivery_timeout_ms=5000, **common
+        )
 
         def create_member(group, **settings):
             settings.update(
                 common,
+                client_id=group,  # labels its metrics
                 topics=["orders"],
                 allocator_fn=kiel.steady_allocator,
                 on_error="dead-letter",  # for an order that is not JSON
@@ -28,7 +31,9 @@ class Shop:
 
         self.billing = Billing(create_member, producer)
         self.archive = Archive(create_member, database)
-        self.reader = kiel.SingleConsumer(brokers, key_deserializer=str, **common)
+        self.reader = kiel.SingleConsumer(
+            brokers, client_id="reader", key_deserializer=str, **common
+        )
         members = [self.billing.consumer, self.archive.consumer]
         self.clients = members + [self.reader, producer]
         routes = [
@@ -36,6 +41,7 @@ class Shop:
             ("/orders", CreateOrder),
             ("/invoices/(.+)", WaitForInvoice),
             ("/health/(alive|ready)", HealthHandler, {"clients": self.clients}),
+            ("/metrics", MetricsHandler, {"clients": self.clients}),
         ]
         self.application = web.Application(routes, producer=producer)
 

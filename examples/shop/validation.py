@@ -1,8 +1,12 @@
 """Recognizes invalid orders."""
 
+import unicodedata
+
 import kiel
 
 MAX_LENGTH = 1000
+# Unicode calls these letters and symbols, but they are invisible.
+FILLERS = "\u115f\u1160\u2800\u3164\uffa0"
 
 
 def check(orders):
@@ -20,7 +24,13 @@ def is_valid(order):
 def is_text(value):
     if not isinstance(value, str) or len(value) > MAX_LENGTH:
         return False
-    if not value.strip():
+    if is_blank(value):
         return False
     # JSON can hold half of an emoji, which UTF-8 cannot.
     return value.encode("utf-8", "replace").decode("utf-8") == value
+
+
+def is_blank(text):
+    """Whether the text has no visible letter, number, punctuation or symbol."""
+    categories = (unicodedata.category(each) for each in text if each not in FILLERS)
+    return not any(each.startswith(("L", "N", "P", "S")) for each in categories)

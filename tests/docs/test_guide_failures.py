@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import sqlite3
 from urllib.parse import urlencode
 
@@ -76,10 +77,28 @@ def test_both_groups_reject_invalid_orders_and_handle_the_rest(cluster, kiel_zoo
         assert db.execute("SELECT COUNT(*) FROM orders").fetchone() == (12,)
 
 
-def test_order_with_a_blank_item_is_invalid():
+def test_order_needs_an_item_with_a_visible_character():
     is_valid = shop_example.namespace()["is_valid"]
-    assert is_valid(json.loads('{"id": "1", "item": "tea"}'))
-    assert not is_valid(json.loads('{"id": "1", "item": " "}'))
+    for item in "tea", "7", "?", "\u8336", "\u2615\ufe0f", "\u200btea":
+        assert is_valid(dict(ORDER, item=item))
+    for item in "", " ", "\u200b\u200d", "\ufeff", "\u00ad", "\ufe0f", "\u2800", "\u3164", "\x00":
+        assert not is_valid(dict(ORDER, item=item))
+
+
+@pytest.mark.real_time
+@on_loop(90)
+def test_metrics_name_each_client_and_have_the_series_of_the_alert_rules(cluster, kiel_zookeeper, logbook):
+    cluster.produce_many("orders", [ORDER, {"id": "2"}])
+    service = Service(cluster, kiel_zookeeper)
+    yield service.start()
+    yield cluster.caught_up("billing", "orders")
+    metrics = (yield service.fetch("/metrics")).body.decode()
+    yield service.stop()
+    assert set(re.findall(r'messaging_client_id="(.+?)"', metrics)) == {"producer", "billing", "archive", "reader"}
+    assert re.search(r'kiel_process_records_total{.*"billing".*outcome="dead_lettered".*} 1', metrics)
+    for name in "kiel_process_oldest_age_seconds", "kiel_consumer_held", "kiel_consumer_skipped_total":
+        assert "\n%s{" % name in metrics
+    logbook.expect("sent to the dead-letter topic")
 
 
 @pytest.mark.real_time
@@ -88,7 +107,8 @@ def test_outage_fails_the_post_and_readiness_but_not_liveness(cluster, kiel_zook
     cluster.broker_down()
     service = Service(cluster, kiel_zookeeper, ("delivery_timeout_ms=5000", "delivery_timeout_ms=200"))
     yield service.start()
-    assert (yield service.status("/orders", method="POST", body="item=tea")) == 503
+    response = yield service.order(item="tea")
+    assert response.code == 503 and json.loads(response.body).keys() == {"id", "item", "error"}
     assert (yield [service.status("/health/alive"), service.status("/health/ready")]) == [200, 503]
     cluster.broker_up()
     yield until(lambda: service.order(item="tea"), accept=lambda response: response.code == 200)
@@ -228,7 +248,7 @@ def test_retry_with_an_id_is_the_same_order_and_bad_requests_store_nothing(clust
     assert (yield service.order(item="x" * 1001)).code == 413
     for blank in "", " \t", "\u00a0".encode("utf-8"):
         assert (yield service.order(item=blank)).code == 400
-    for order_id in "..", "a/b", "x" * 101:
+    for order_id in "..", "a/b", "x" * 101, "\u3164":
         assert (yield service.order(id=order_id, item="tea")).code == 400
     yield service.stop()
     assert len(cluster.values("orders")) == len(cluster.values("invoices")) == 1

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.support import process, shop_example
-from tests.support.browser import browser
+from tests.support.browser import browser, fits_phone, paste, text_of, use_phone
 from tests.support.waiting import block_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -30,26 +30,67 @@ def url(kiel_cluster, kiel_zookeeper):
         yield block_until(lambda: re.search(r"Order at (\S+) ", shop.log()), describe=shop.log)[1]
 
 
-def test_browser_waits_for_a_late_invoice_and_can_go_back_to_order_again(kiel_cluster, url):
-    def text(selector):
-        return window.execute_script("return document.querySelector(arguments[0])?.innerText ?? ''", selector)
-
-    def submit(item):
-        field = window.find_element("name", "item")
-        field.clear()
-        field.send_keys(item)
-        window.find_element("tag name", "button").click()
-        block_until(lambda: "Waiting for your invoice" in text("body"), describe=lambda: text("body"))
-        return kiel_cluster.values("orders")[-1]
-
+@pytest.fixture
+def window(url):
     with browser() as window:
+        use_phone(window)
         window.get(url)
-        form_id = window.find_element("name", "id").get_attribute("value")
-        window.find_element("name", "item").send_keys("  ")
-        assert not window.execute_script("return document.forms[0].checkValidity()")
-        order = submit(ITEM)
-        assert order == {"id": form_id, "item": ITEM}
-        kiel_cluster.produce("invoices", dict(order, total=10), key=form_id)
-        assert block_until(lambda: text("dl")).split() == ["Order", form_id, "Item", ITEM, "Total", "10"]
-        window.back()
-        assert submit("book")["id"] != form_id
+        yield window
+
+
+def wait_for_page(window, title):
+    def is_loaded():
+        return window.title == title + " - Shop" and window.execute_script("return document.readyState") == "complete"
+
+    block_until(is_loaded, describe=lambda: text_of(window, "body"))
+    assert fits_phone(window)
+
+
+def submit(window, item):
+    wait_for_page(window, "New order")
+    paste(window, "#item", item)
+    window.find_element("tag name", "button").click()
+
+
+def test_browser_waits_for_a_late_invoice_and_can_go_back_to_order_again(kiel_cluster, window):
+    submit(window, ITEM)
+    wait_for_page(window, "Waiting for your invoice")
+    assert "you need to order again" in text_of(window, "body") and text_of(window, "a[href='/']")
+    (order,) = kiel_cluster.values("orders")
+    kiel_cluster.produce("invoices", dict(order, total=10), key=order["id"])
+    wait_for_page(window, "Invoice")
+    assert text_of(window, "dl").split() == ["Order", order["id"], "Item", ITEM, "Total", "10"]
+    window.back()
+    submit(window, ITEM)
+    wait_for_page(window, "Waiting for your invoice")
+    assert kiel_cluster.values("orders")[1]["id"] != order["id"]
+
+
+def test_unconfirmed_order_keeps_its_id_after_the_back_and_retry_buttons(kiel_cluster, window):
+    item = '"><b>tea'
+    kiel_cluster.push_errors("produce", ["TOPIC_AUTHORIZATION_FAILED"] * 100)
+    submit(window, item)
+    wait_for_page(window, "Order not confirmed")
+    assert "may have arrived" in text_of(window, "[role=alert]")
+    order_id = text_of(window, "dd")
+    window.back()
+    submit(window, item)
+    wait_for_page(window, "Order not confirmed")
+    assert text_of(window, "dd") == order_id
+    kiel_cluster.clear_errors("produce")
+    window.find_element("tag name", "button").click()
+    wait_for_page(window, "Waiting for your invoice")
+    assert kiel_cluster.values("orders") == [{"id": order_id, "item": item}]
+
+
+@pytest.mark.release
+def test_form_explains_a_long_or_blank_item_and_keeps_its_text(kiel_cluster, window):
+    submit(window, "  ")
+    block_until(lambda: text_of(window, "[role=alert]") == "The item has no visible characters.")
+    long_item = '"<x' * 500
+    submit(window, long_item)
+    block_until(lambda: text_of(window, "[role=alert]") == "The item has 1,500 characters. The limit is 1,000.")
+    assert window.find_element("id", "item").get_attribute("value") == long_item
+    submit(window, "\u200b\u3164")
+    block_until(lambda: text_of(window, "[role=alert]") == "The item has no visible characters.")
+    assert kiel_cluster.values("orders") == []

@@ -45,3 +45,25 @@ def browser(*arguments):
             window.quit()
     finally:
         shutil.rmtree(profile, ignore_errors=True)
+
+
+def use_phone(window):
+    """Emulate a screen of 320 by 640 pixels."""
+    screen = {"width": 320, "height": 640, "deviceScaleFactor": 1, "mobile": True}
+    window.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", screen)
+
+
+def fits_phone(window):
+    """Whether the page is laid out for the screen of use_phone(), and needs no sideways scrolling."""
+    return window.execute_script("return document.documentElement.scrollWidth") == 320
+
+
+def text_of(window, selector):
+    """Return an element's visible text, or an empty string if the page has no such element."""
+    return window.execute_script("return document.querySelector(arguments[0])?.innerText ?? ''", selector)
+
+
+def paste(window, selector, text):
+    """Replace a field's text. Like pasting, and unlike setting its value, this obeys maxlength."""
+    window.execute_script("const field = document.querySelector(arguments[0]); field.focus(); field.select()", selector)
+    window.execute_cdp_cmd("Input.insertText", {"text": text})

@@ -13,7 +13,7 @@ DIRECTORY = os.path.join(blocks.ROOT, "examples", "shop")
 SERVE = os.path.join(DIRECTORY, "serve.py")
 ALERTS = os.path.join(DIRECTORY, "alerts.yml")
 FILES = {name: blocks.page(os.path.join(DIRECTORY, name)) for name in os.listdir(DIRECTORY) if name.endswith(".py")}
-MODULES = ["validation", "billing", "archive", "handlers", "shop"]
+MODULES = ["validation", "billing", "archive", "pages", "handlers", "shop"]
 
 
 def alert_rules(group):
