@@ -22,7 +22,7 @@ import signal
 import sys
 
 from signals import on_signal
-from tornado import escape, gen, ioloop, locks, web
+from tornado import escape, gen, httpserver, ioloop, locks, netutil, web
 
 import kiel
 
@@ -39,6 +39,11 @@ class Votes(web.RequestHandler):
 
     @gen.coroutine
     def post(self):
+        try:
+            self.request.body.decode("utf-8")
+        except UnicodeDecodeError:
+            # The consumer could not deserialize this vote, so it would hold its partition.
+            raise web.HTTPError(400, reason="A vote must be UTF-8 text")
         sent = yield self.producer.produce(self.topic, self.request.body)
         self.write({"partition": sent.partition, "offset": sent.offset})
 
@@ -85,8 +90,10 @@ def serve(options):
     try:
         yield producer.connect()
         yield consumer.connect()
-        server = web.Application(handlers).listen(options.port)
-        print("serving on port %d" % options.port)
+        server = httpserver.HTTPServer(web.Application(handlers))
+        (listener,) = netutil.bind_sockets(options.port, "127.0.0.1")
+        server.add_socket(listener)
+        print("serving on %s:%d" % listener.getsockname())
         sys.stdout.flush()
         yield count(consumer, options.topic, counts, stopping)
         server.stop()
@@ -116,6 +123,8 @@ def main():
         loop.run_sync(lambda: serve(options))
     except kiel.KielError as error:
         sys.exit(str(error))
+    except OSError as error:
+        sys.exit("Cannot listen on 127.0.0.1:%d: %s. Try another --port." % (options.port, error.strerror))
     finally:
         loop.close()
 

@@ -3,17 +3,18 @@ import collections
 import json
 import os
 import signal
+import socket
 import sys
 import threading
 import time
-from urllib import request
+from urllib import error, request
 
 import pytest
 
 from tests.support.embedded import embedded_cluster
 from tests.support.flights import EXAMPLES
 from tests.support.kafka import free_ports
-from tests.support.process import Server, without_stall_warnings
+from tests.support.process import ProcessError, Server, run, without_stall_warnings
 
 SCRIPT = os.path.join(EXAMPLES, "webapp.py")
 PARTITIONS = 4
@@ -34,7 +35,7 @@ class Process(Server):
         ] + list(arguments))  # fmt: skip
 
     def wait_until_it_serves(self):
-        until(lambda: "serving on port %d\n" % self.port in self.log() or not self.running)
+        until(lambda: "serving on 127.0.0.1:%d\n" % self.port in self.log() or not self.running)
         assert self.running, self.log()
 
     def ask(self, path="/", data=None):
@@ -161,6 +162,23 @@ def test_another_group_counts_for_itself(start):
     until(lambda: first.share == second.share == list(range(PARTITIONS)))
     first.vote("blue")
     until(lambda: first.counts == second.counts == {"blue": 1})
+
+
+def test_vote_that_is_not_utf8_is_refused_and_holds_no_partition(start):
+    process = start()
+    with pytest.raises(error.HTTPError, match="400: A vote must be UTF-8 text") as refusal:
+        process.ask(data=b"caf\xe9")
+    refusal.value.close()
+    process.vote("café")
+    until(lambda: process.counts == {"café": 1})
+    assert sum(process.positions.values()) == 1
+
+
+def test_busy_port_is_reported(cluster):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+        with pytest.raises(ProcessError, match="Cannot listen on 127.0.0.1:%d: .* Try another --port" % port):
+            run([sys.executable, SCRIPT, "--brokers", cluster.bootstrap, "--port", str(port)])
 
 
 def test_serves_requests_while_kafka_is_down(refusing_address):
