@@ -20,17 +20,62 @@ from tornado import web, websocket
 import kiel
 
 ROOM = "([a-z0-9-]{1,40})"
-MAX_MESSAGE_BYTES = 10000
-PAGE = """<!doctype html><title>Chat</title><ul></ul><form><input autofocus disabled></form>
+MAX_LENGTH = 10000
+# While Kafka is unavailable, the sender of a message is notified after this timeout.
+DELIVERY_TIMEOUT_MS = 5000
+PAGE = """<!doctype html>
+<html lang="en">
+<meta name="viewport" content="width=device-width, interactive-widget=resizes-content">
+<title>Chat</title>
+<style>
+  body { display: flex; flex-direction: column; height: 100dvh; max-width: 40rem; margin: auto }
+  body, input, button { font: 1rem/1.5 system-ui }
+  h1, form { margin: 0; padding: 0.75rem }
+  [role=log] { flex: 1; padding: 0 0.75rem; overflow-y: auto; overflow-wrap: anywhere }
+  p { margin: 0 0 0.5rem }
+  .notice { padding: 0.25rem 0.5rem; background: #fff3cd }
+  form { display: flex; gap: 0.5rem; align-items: center; border-top: 1px solid #ccc }
+  input, button { padding: 0.5rem }
+  input { flex: 1; min-width: 0 }
+</style>
+<h1>Chat</h1>
+<div role="log" tabindex="0"></div>
+<form>
+  <label for="message">Message</label>
+  <input id="message" autocomplete="off" autofocus>
+  <button disabled>Send</button>
+</form>
 <script>
-const socket = new WebSocket(`ws://${location.host}${location.pathname}/socket`);
+const log = document.querySelector("[role=log]");
 const input = document.querySelector("input");
+const button = document.querySelector("button");
+
+function show(kind, text) {
+  const isAtEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 20;
+  const line = log.appendChild(document.createElement("p"));
+  line.className = kind;
+  line.textContent = text;
+  if (isAtEnd || kind === "notice") log.scrollTop = log.scrollHeight;
+}
+
+show("notice", "Joining the room ...");
+const socket = new WebSocket(`ws://${location.host}${location.pathname}/socket`);
 socket.onmessage = (event) => {
-  input.disabled = false;
-  document.querySelector("ul").appendChild(document.createElement("li")).textContent = event.data;
+  const { kind, text, unsent } = JSON.parse(event.data);
+  button.disabled = false;
+  show(kind, text);
+  if (unsent && !input.value) input.value = unsent;
 };
-socket.onclose = () => { input.disabled = true; input.value = "Disconnected. Reload the page."; };
-document.forms[0].onsubmit = (event) => { event.preventDefault(); socket.send(input.value); input.value = ""; };
+socket.onclose = (event) => {
+  button.disabled = true;
+  show("notice", `Disconnected: ${event.reason || "the server is unreachable"}. Reload the page.`);
+};
+document.forms[0].onsubmit = (event) => {
+  event.preventDefault();
+  socket.send(input.value);
+  input.value = "";
+  input.focus();
+};
 </script>"""
 
 log = logging.getLogger("chat")
@@ -41,7 +86,7 @@ class Rooms:
 
     def __init__(self, brokers: str) -> None:
         self.admin = kiel.Admin(brokers, connect_in_background=True)
-        self.producer = kiel.Producer(brokers, connect_in_background=True)
+        self.producer = kiel.Producer(brokers, delivery_timeout_ms=DELIVERY_TIMEOUT_MS, connect_in_background=True)
         self.consumer = kiel.SingleConsumer(brokers, connect_in_background=True)
         self.sockets: dict[str, set[ChatSocket]] = {}
 
@@ -70,7 +115,7 @@ class Rooms:
             try:
                 async for record in self.consumer.records():
                     for socket in list(self.sockets.get(record.topic, ())):
-                        socket.send(str(record.value))
+                        socket.send("message", str(record.value))
             except kiel.UnknownTopicError as error:
                 log.warning("a room was deleted: %s", error)
 
@@ -89,35 +134,45 @@ class ChatSocket(websocket.WebSocketHandler):
         self.topic = "room." + args[0]
         try:
             await self.rooms.join(self.topic, self)
-            self.send("You are in room %s." % args[0])
+            self.send("notice", "You are in room %s." % args[0])
         except kiel.KielError as error:
-            self.fail(error)
+            log.warning("cannot join %s: %s", self.topic, error)
+            self.close(1011, "the room is unavailable")
 
     async def on_message(self, message: str | bytes) -> None:
+        if isinstance(message, bytes):
+            self.close(1003, "a message must be text")
+        elif not message.strip():
+            self.send("notice", "Type a message first.")
+        elif len(message) > MAX_LENGTH:
+            notice = f"Not sent: your message has {len(message):,} characters. The limit is {MAX_LENGTH:,}."
+            self.send("notice", notice, unsent=message)
+        else:
+            await self.produce(message)
+
+    async def produce(self, message: str) -> None:
         try:
             await self.rooms.producer.produce(self.topic, message)
         except kiel.KielError as error:
-            self.fail(error)
+            log.warning("a message for %s is not confirmed: %s", self.topic, error)
+            self.send("notice", "This message may not have been sent: %s" % message, unsent=message)
 
     def on_close(self) -> None:
         if self.topic:
             asyncio.ensure_future(self.rooms.leave(self.topic, self))
 
-    def send(self, text: str) -> None:
+    def send(self, kind: str, text: str, unsent: str = "") -> None:
+        """Show a "message" or a "notice". The page puts `unsent` back in its input box."""
         # on_close() removes a closed socket.
         with contextlib.suppress(websocket.WebSocketClosedError):
-            self.write_message(text)
-
-    def fail(self, error: kiel.KielError) -> None:
-        log.warning("closing a socket of %s: %s", self.topic, error)
-        self.close(1011)
+            self.write_message({"kind": kind, "text": text, "unsent": unsent})
 
 
 async def serve(brokers: str, port: int) -> None:
     rooms = Rooms(brokers)
     routes: Any = [("/" + ROOM, Page), ("/" + ROOM + "/socket", ChatSocket, {"rooms": rooms})]
     async with rooms.admin, rooms.producer, rooms.consumer:
-        server = web.Application(routes, websocket_max_message_size=MAX_MESSAGE_BYTES).listen(port, "127.0.0.1")
+        server = web.Application(routes).listen(port, "127.0.0.1")
         print("serving on http://localhost:%d/lobby" % port, flush=True)
         await kiel.run_until_stopped(server, rooms.consumer, rooms.producer, rooms.relay())
 
@@ -132,6 +187,8 @@ def main() -> None:
         asyncio.run(serve(options.brokers, options.port))
     except kiel.KielError as error:
         sys.exit(str(error))
+    except OSError as error:
+        sys.exit("Cannot listen on 127.0.0.1:%d: %s. Try another --port." % (options.port, error.strerror))
 
 
 if __name__ == "__main__":
