@@ -16,6 +16,7 @@ import os
 import re
 import sys
 import time
+import zlib
 
 import replay
 from tornado import web
@@ -47,12 +48,15 @@ FIELDS = {
 INTEGER_FIELDS = "flight", "dep_delay"
 
 
-def render_flight(record, offsets):
-    """Return the JSON for browsers: the flight, its partition and offset, and the topic's total so far."""
+def render_flight(record, offsets, topic_hash):
+    """Return the JSON for browsers: the flight, its record's id, and the topic's total so far."""
     flight = record.value if isinstance(record.value, dict) else {}
+    if record.offset < offsets.get(record.partition, 0):
+        offsets = {}  # The topic was recreated.
     return json.dumps(
         {
-            "place": partition_and_offset(record),
+            "topic": topic_hash,
+            "id": record_id(record),
             # The stream's offsets include idle partitions, from which a restarted server reads no record.
             "count": sum({**offsets, record.partition: record.offset + 1}.values()),
             # The producer's clock may be ahead.
@@ -63,14 +67,15 @@ def render_flight(record, offsets):
     )
 
 
-def partition_and_offset(record):
-    return "%d:%d" % (record.partition, record.offset)
+def record_id(record):
+    """A recreated topic reuses its offsets, so the id includes the timestamp."""
+    return "%d:%d:%d" % (record.partition, record.offset, record.timestamp)
 
 
 class FlightsHandler(ProducingMixin, web.RequestHandler):
     """Produces a flight from the form.
 
-    The response contains the record's partition and offset, which the page uses to recognize it in the stream.
+    The response contains the record's id, which the page uses to recognize it in the stream.
     """
 
     def initialize(self, producer, topic):
@@ -88,7 +93,7 @@ class FlightsHandler(ProducingMixin, web.RequestHandler):
             return
         # If Kafka is unavailable, this raises an error and ProducingMixin responds with 503.
         metadata = await self.producer.try_produce(self.topic, flight)
-        self.write({"place": partition_and_offset(metadata)})
+        self.write({"id": record_id(metadata)})
 
 
 def parse_flight(body):
@@ -117,9 +122,11 @@ class PageHandler(web.StaticFileHandler):
 
 async def serve(brokers, options):
     """Serve until SIGTERM or Ctrl-C."""
+    # Tells an open page whether a restarted server reads another topic. Each embedded cluster has a new address.
+    topic_hash = zlib.crc32(repr((brokers, options.topic)).encode())
 
     def render(record):
-        return render_flight(record, stream.offsets)
+        return render_flight(record, stream.offsets, topic_hash)
 
     stream = TopicStream(brokers, options.topic, render=render, latest=INITIAL_FLIGHTS, connect_in_background=True)
     producer = kiel.Producer(brokers, delivery_timeout_ms=DELIVERY_TIMEOUT_MS, connect_in_background=True)

@@ -13,8 +13,9 @@ from tornado import httpclient, tcpclient
 from tornado.testing import bind_unused_port
 
 import kiel
+from kiel.testing import EmbeddedCluster
 from tests.support import flights
-from tests.support.browser import browser
+from tests.support.browser import browser, text_of, use_phone
 from tests.support.kafka import free_ports
 from tests.support.process import Server
 from tests.support.relay import Relay
@@ -108,7 +109,7 @@ class Page:
         self.window = window
 
     def text(self, selector):
-        return self.window.execute_script("return document.querySelector(arguments[0]).innerText", selector)
+        return text_of(self.window, selector)
 
     @property
     def count(self):
@@ -129,6 +130,18 @@ class Page:
         from selenium.webdriver import ActionChains
 
         ActionChains(self.window).send_keys(*keys).perform()
+
+    def fill_form(self):
+        for name, text in ("carrier", "Virgin"), ("flight", "1"), ("dest", "LAX"):
+            self.window.find_element("id", name).send_keys(text)
+
+    def click_add(self, click_count=1):
+        """Click the form's button. The second click of a double click has a `click_count` of 2."""
+        script = "const button = document.querySelector('form button'); button.scrollIntoView(); return button"
+        box = self.window.execute_script(script + ".getBoundingClientRect()")
+        click = {"x": box["x"] + 9, "y": box["y"] + 9, "button": "left", "clickCount": click_count}
+        for event in "mousePressed", "mouseReleased":
+            self.window.execute_cdp_cmd("Input.dispatchMouseEvent", dict(click, type=event))
 
     def errors(self):
         """Return the console messages since the last call, except those about failed network requests."""
@@ -282,17 +295,68 @@ def test_restarted_server_counts_idle_partitions(kiel_cluster, start):
     asyncio.run(visit())
 
 
+def open_with_own_flight(window, dashboard):
+    """Open the dashboard of an empty topic, and add a flight."""
+    asyncio.run(dashboard.wait_until_ready())
+    window.get("http://127.0.0.1:%d/" % dashboard.port)
+    page = Page(window)
+    page.fill_form()
+    page.click_add()
+    block_until(lambda: page.rows[0].startswith("VX 1 yours"), describe=lambda: page.text("body"))
+    return page
+
+
+@pytest.mark.release
+def test_double_click_adds_one_flight_and_a_recreated_topic_resets_the_page(kiel_cluster, start):
+    kiel_cluster.create_topic("flights", 2)
+    with browser() as window:
+        page = open_with_own_flight(window, start("--brokers", kiel_cluster.bootstrap))
+        page.click_add(click_count=2)
+        assert page.text("#outcome").startswith("VX 1 added.")
+        for partition in 0, 0, 1, 1:
+            kiel_cluster.produce("flights", {"carrier": "DL"}, partition=partition)
+        block_until(lambda: page.airlines.get("Delta") == 4)
+        assert page.airlines["Virgin America"] == 1 and len(kiel_cluster.values("flights")) == 5
+
+        kiel_cluster.delete_topic("flights")
+        kiel_cluster.create_topic("flights", 2)
+        for partition in 0, 1:
+            kiel_cluster.produce("flights", {"carrier": "UA"}, partition=partition)
+        block_until(lambda: page.airlines == {"United": 2}, describe=lambda: page.airlines)
+        assert page.count == 2 and "yours" not in page.text("#latest")
+
+
+@pytest.mark.release
+def test_page_keeps_its_flights_after_a_restart_only_on_the_same_cluster(kiel_cluster, start):
+    kiel_cluster.create_topic("flights", 1)
+    dashboard = start("--brokers", kiel_cluster.bootstrap)
+    with browser() as window, EmbeddedCluster() as other:
+        page = open_with_own_flight(window, dashboard)
+        dashboard.stop()
+        kiel_cluster.produce("flights", {"carrier": "DL"})
+        dashboard = start("--brokers", kiel_cluster.bootstrap, port=dashboard.port)
+        block_until(lambda: page.airlines == {"Virgin America": 1, "Delta": 1})
+        assert page.rows[0].startswith("VX 1 yours")
+
+        dashboard.stop()
+        # This topic is ahead of the page, so its offsets do not show that it is another one.
+        other.create_topic("flights", 1)
+        other.produce_many("flights", [{"carrier": "UA"}] * 5)
+        start("--brokers", other.bootstrap, port=dashboard.port)
+        block_until(lambda: page.airlines == {"United": 5}, describe=lambda: page.airlines)
+        assert page.count == 5 and "yours" not in page.text("#latest")
+
+
 def test_table_is_not_truncated_on_a_320_pixel_screen(kiel_cluster, start):
     kiel_cluster.create_topic("flights")
     dashboard = start("--brokers", kiel_cluster.bootstrap, "--rate", "0")
-    small = {"width": 320, "height": 640, "deviceScaleFactor": 1, "mobile": True}
 
     async def visit(page):
         await dashboard.wait_until_serving()
         async with kiel.Producer(kiel_cluster.brokers) as producer:
             long = {"carrier": "WN", "flight": 4516, "origin": "EWR", "dest": "MDW", "dep_delay": 105}
             await producer.produce("flights", long)
-        await in_thread(page.window.execute_cdp_cmd, "Emulation.setDeviceMetricsOverride", small)
+        await in_thread(use_phone, page.window)
         await in_thread(page.window.get, "http://127.0.0.1:%d/" % dashboard.port)
         await until_shown(lambda: page.rows[0] == "WN 4516 EWR → MDW 105 min late")
         assert await in_thread(page.window.execute_script, TRUNCATED_CELLS) == []

@@ -21,7 +21,8 @@ const nameOf = (carrier) => airlines.get(carrier) ?? carrier ?? "unknown";
 let flights = [];                  // recent flights, newest last
 let count = 0;                     // total flights produced to the topic
 let missed = 0;                    // flights skipped because this page fell behind
-const own = new Set();             // "partition:offset" of each flight added from this page
+const own = new Set();             // the record id of each flight added from this page
+let topicHash;                     // identifies the cluster and topic of these flights
 const offsets = new Map();         // {partition: the last offset received}
 const countsBySecond = new Map();  // {second: flights}
 let clockAhead = 0;                // how far the server's clock is ahead, in milliseconds
@@ -55,19 +56,32 @@ function connect() {
   };
 }
 
-// `place` is the record's "partition:offset", and `at` is its timestamp in milliseconds.
-function receiveFlight({ place, count: serverCount, at, flight }) {
-  const [partition, offset] = place.split(":").map(Number);
-  if (offset <= offsets.get(partition)) {
-    // The topic was recreated.
-    offsets.clear();
-    count = 0;
+// Discards the statistics of an earlier topic, and requests the recent flights as a new page does.
+function startOver() {
+  flights = [];
+  count = 0;
+  missed = 0;
+  offsets.clear();
+  countsBySecond.clear();
+  lastEventId = "";
+  connect();
+}
+
+// `id` is the record's "partition:offset:timestamp", and `at` is its time in milliseconds.
+function receiveFlight({ topic, id, count: serverCount, at, flight }) {
+  const [partition, offset] = id.split(":").map(Number);
+  const isOtherTopic = offsets.size > 0 && topic !== topicHash;
+  const isRecreated = offset <= offsets.get(partition);
+  if (isOtherTopic || isRecreated) {
+    startOver();
+    return;
   }
+  topicHash = topic;
   offsets.set(partition, offset);
   // A restarted server may order this flight before others that the page has already counted.
   count = Math.max(count + 1, serverCount);
   // A missing or non-numeric delay becomes NaN, which the statistics ignore.
-  flights.push({ ...flight, place, delay: parseFloat(flight.dep_delay) });
+  flights.push({ ...flight, id, delay: parseFloat(flight.dep_delay) });
   if (flights.length > 2 * SAMPLE_SIZE) flights = flights.slice(-SAMPLE_SIZE);
   const second = Math.floor(at / 1000);
   countsBySecond.set(second, (countsBySecond.get(second) ?? 0) + 1);
@@ -218,15 +232,15 @@ function departure({ delay }) {
 }
 
 function drawTable() {
-  const mine = flights.filter((flight) => own.has(flight.place)).slice(-OWN_ROWS);
-  const others = flights.slice(-ROWS - OWN_ROWS).filter((flight) => !own.has(flight.place));
+  const mine = flights.filter((flight) => own.has(flight.id)).slice(-OWN_ROWS);
+  const others = flights.slice(-ROWS - OWN_ROWS).filter((flight) => !own.has(flight.id));
   const shown = [...mine.reverse(), ...others.reverse()];
   byId("none").hidden = shown.length > 0;
   tableRows.forEach((row, index) => {
     const flight = shown[index];
     row.line.hidden = !flight;
     if (!flight) return;
-    const isOwn = own.has(flight.place);
+    const isOwn = own.has(flight.id);
     row.line.className = isOwn ? "own" : "";
     row.badge.hidden = !isOwn;
     fill(row.name, `${flight.carrier ?? "–"} ${flight.flight ?? "–"}`);
@@ -295,10 +309,15 @@ async function add(flight) {
   showErrors(body.errors ?? {});
   if (body.errors) return "Flight not added. Correct the errors above.";
   if (!response.ok) return `The server could not add the flight: ${response.status} ${response.statusText}`;
-  own.add(body.place);
+  own.add(body.id);
   const where = isPaused ? "Resume to see it." : "It is at the top of the latest flights.";
   return `${flight.carrier} ${flight.flight} added. ${where}`;
 }
+
+// The first click's request may finish before the second click of a double click.
+form.querySelector("button").addEventListener("click", (event) => {
+  if (event.detail > 1) event.preventDefault();
+});
 
 form.addEventListener("submit", async (event) => {
   event.preventDefault();
