@@ -142,14 +142,13 @@ $(VENV)/stamp: .python-version
 	$(PYTHON) -m venv --clear $(VENV)
 	touch $@
 
+# Every example shares this installation, because adding an extra later would compile kiel again.
 $(VENV)/kiel.stamp: $(SOURCES) $(VENV)/stamp
 	@echo "Installing kiel and compiling its extensions ..."
-	$(INSTALL) --editable .
+	$(INSTALL) --editable ".[demo]"
 	touch $@
 
-$(VENV)/demo.stamp: $(SOURCES) examples/requirements.txt $(VENV)/stamp
-	@echo "Installing kiel and compiling its extensions ..."
-	$(INSTALL) --editable ".[demo]"
+$(VENV)/demo.stamp: examples/requirements.txt $(VENV)/stamp | $(VENV)/kiel.stamp
 	@echo "Downloading the flight data ..."
 	$(INSTALL) --no-deps -r examples/requirements.txt
 	touch $@
