@@ -6,6 +6,7 @@ import re
 import sys
 
 import pytest
+lazy from selenium.common import WebDriverException
 
 from tests.support import process, shop_example
 from tests.support.browser import browser, fits_phone, paste, text_of, use_phone
@@ -38,12 +39,13 @@ def window(url):
         yield window
 
 
-def wait_for_page(window, title):
-    def is_loaded():
-        return window.title == title + " - Shop" and window.execute_script("return document.readyState") == "complete"
+def wait_for_page(window, title, text=""):
+    def is_shown():
+        is_loaded = window.title == title + " - Shop" and text in text_of(window, "body")
+        return is_loaded and fits_phone(window)
 
-    block_until(is_loaded, describe=lambda: text_of(window, "body"))
-    assert fits_phone(window)
+    # The waiting page reloads itself, which can interrupt a command.
+    block_until(is_shown, retry_on=WebDriverException, describe=lambda: window.page_source)
 
 
 def submit(window, item):
@@ -54,8 +56,7 @@ def submit(window, item):
 
 def test_browser_waits_for_a_late_invoice_and_can_go_back_to_order_again(kiel_cluster, window):
     submit(window, ITEM)
-    wait_for_page(window, "Waiting for your invoice")
-    assert "you need to order again" in text_of(window, "body") and text_of(window, "a[href='/']")
+    wait_for_page(window, "Waiting for your invoice", "you need to order again.\n\nGo to the order form")
     (order,) = kiel_cluster.values("orders")
     kiel_cluster.produce("invoices", dict(order, total=10), key=order["id"])
     wait_for_page(window, "Invoice")
