@@ -58,6 +58,9 @@ function show(kind, text) {
   if (isAtEnd || kind === "notice") log.scrollTop = log.scrollHeight;
 }
 
+// A phone's keyboard resizes the page.
+onresize = () => { log.scrollTop = log.scrollHeight; };
+
 show("notice", "Joining the room ...");
 const socket = new WebSocket(`ws://${location.host}${location.pathname}/socket`);
 socket.onmessage = (event) => {

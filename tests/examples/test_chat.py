@@ -98,6 +98,12 @@ def send(window, message):
     window.find_element("tag name", "button").click()
 
 
+def shows_the_end(window):
+    """Whether the last line and the form are at the bottom of the screen."""
+    script = "return innerHeight - document.querySelector(arguments[0]).getBoundingClientRect().bottom"
+    return all(0 <= window.execute_script(script, each) < 100 for each in ("input", "[role=log] > :last-child"))
+
+
 def unsent(window):
     return window.find_element("tag name", "input").get_attribute("value")
 
@@ -113,9 +119,9 @@ def test_page_refuses_blank_and_long_messages_and_keeps_its_box_in_view(kiel_clu
     send(window, longest)
     wait_for_line(window, longest)
     assert kiel_cluster.values("room.lobby") == [longest] and unsent(window) == ""
-    for selector in "input", "button", "[role=log] > :last-child":
-        script = "return document.querySelector(arguments[0]).getBoundingClientRect().bottom"
-        assert 500 < window.execute_script(script, selector) <= 640
+    assert shows_the_end(window)
+    use_phone(window, height=300)
+    block_until(lambda: shows_the_end(window))
     assert fits_phone(window)
     assert window.find_element("tag name", "input").accessible_name == "Message"
 

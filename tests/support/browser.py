@@ -47,9 +47,9 @@ def browser(*arguments):
         shutil.rmtree(profile, ignore_errors=True)
 
 
-def use_phone(window):
-    """Emulate a screen of 320 by 640 pixels."""
-    screen = {"width": 320, "height": 640, "deviceScaleFactor": 1, "mobile": True}
+def use_phone(window, height=640):
+    """Emulate a screen that is 320 pixels wide."""
+    screen = {"width": 320, "height": height, "deviceScaleFactor": 1, "mobile": True}
     window.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", screen)
 
 
