@@ -20,7 +20,11 @@ class GeneratedText(Directive):
 
 
 def list_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> Iterator[str]:
-    yield from (".. list-table::", "   :header-rows: 1", "")
+    """On a phone, manual.css shows the third column of a "name-list" table below the other two."""
+    yield from (".. list-table::", "   :header-rows: 1")
+    if len(header) == 3:
+        yield "   :class: name-list"
+    yield ""
     for row in [header, *rows]:
         yield from ("   %s - %s" % (" " if index else "*", cell) for index, cell in enumerate(row))
     yield ""
