@@ -465,6 +465,13 @@ LISTINGS = [
         group="export",
     ),
     Listing(
+        "offsets_in_a_database",
+        [("docs/recipes.rst", "# sales.py")],
+        [before("row = record.partition", RECORD_ID)],
+        loop=CONSUME_LOOP,
+        group="sales",
+    ),
+    Listing(
         "share_group",
         [("docs/share_groups.rst", "async def worker"), MAILER],
         loop=PROCESS,

@@ -374,37 +374,6 @@ def test_round_robin_example_uses_each_partition_in_turn(application, kiel_clust
     assert [each.partition for each in asyncio.run(scenario())] == [0, 1, 2, 0, 1, 2]
 
 
-@with_blocks("docs/offsets.rst", "class Totals")
-def test_external_offset_store_example_saves_total_and_next_offset(trimmed_application, code, logbook):
-    application = trimmed_application
-
-    class Store:
-        total = 0
-
-        async def next_offset(self, tp):
-            return 0
-
-        async def add(self, tp, amount, offset):
-            self.total += amount
-            self.saved = tp, self.total, offset + 1
-            if offset == EXPIRED + 3:
-                raise StopConsuming()
-
-    async def scenario():
-        store = Store()
-        totals = (await application.run_block(code[0]))["Totals"](application.brokers, store)
-        async with kiel.Producer(application.brokers) as producer:
-            for number in range(4):
-                await producer.produce("orders", {"total": number})
-        with pytest.raises(StopConsuming):
-            await asyncio.wait_for(totals.run(), 30)
-        await totals.consumer.close()
-        assert store.saved == (("orders", 0), 6, EXPIRED + 4)
-
-    asyncio.run(scenario())
-    logbook.expect("skips 0 retained records")
-
-
 @with_blocks("docs/zookeeper.rst", "max_poll_records", "def by_host", "auth_data", "kiel.PartitionAllocator")
 def test_zookeeper_examples_consume_and_assign_partitions(application, zookeeper, code):
     application.zookeeper = zookeeper.address

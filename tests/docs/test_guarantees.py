@@ -3,14 +3,12 @@
 import asyncio
 import contextlib
 import itertools
-import re
 import sqlite3
 
 import pytest
 
 import kiel
 from kiel.testing import EmbeddedCluster
-from tests.docs import blocks
 from tests.docs.recipe_trial import (
     AFTER_COMMIT,
     BEFORE_COMMIT,
@@ -65,43 +63,35 @@ async def until_stopped(member, coroutine):
         await tasks[0]
 
 
-class SqliteStore:
-    """The store that docs/offsets.rst describes, with the page's SQL."""
-
-    CREATE, INSERT, UPDATE = [
-        re.search(r"^    %s .*?;$" % verb, blocks.page("docs/offsets.rst"), re.DOTALL | re.MULTILINE).group()
-        for verb in ("CREATE", "INSERT", "UPDATE")
-    ]
-
-    def __init__(self, database, member):
-        self._database = database
-        self._member = member
-
-    async def next_offset(self, tp):
-        self._database.execute(self.INSERT, {"topic": tp[0], "partition": tp[1]})
-        query = "SELECT next_offset FROM totals WHERE topic = ? AND partition = ?"
-        (offset,) = self._database.execute(query, tp).fetchone()
-        await asyncio.sleep(0.05)  # the offset may be stale on arrival
-        return offset
-
-    async def add(self, tp, amount, offset):
-        await self._member.wait_for_io()
-        self._database.execute(self.UPDATE, {"topic": tp[0], "partition": tp[1], "amount": amount, "offset": offset})
-
-
-def test_external_offset_store_counts_each_record_exactly_once(trial, logbook):
+def test_offsets_in_a_database_store_each_record_exactly_once(trial, logbook):
     logbook.addFilter(lambda record: "skips 0 retained records" not in record.getMessage())
 
     async def program(member):
-        names = await member.run_block(recipe("docs/offsets.rst", "class Totals"))
-        await until_stopped(member, names["Totals"](names["BROKERS"], SqliteStore(database, member)).run())
+        async def to_thread(_execute, sql, *values):
+            if sql == names["INSERT"]:
+                await member.wait_for_io()
+            row = database.execute(sql, values).fetchone()
+            if sql == names["NEXT_OFFSET"]:
+                await asyncio.sleep(0.05)  # the offset may be stale on arrival
+            return row
+
+        async def run_until_stopped(consumer, saving):
+            await until_stopped(member, asyncio.shield(saving))
+            await kiel.shut_down(consumer, saving)
+
+        # The members share a process, so they can use neither signals nor a thread, which a crash would not end.
+        code = recipe("docs/recipes.rst", "# sales.py").replace("asyncio.to_thread", "to_thread")
+        code = code.replace("kiel.run_until_stopped", "run_until_stopped")
+        names = await member.run_block(
+            code, __name__="recipe", to_thread=to_thread, run_until_stopped=run_until_stopped
+        )
+        await names["main"](names["BROKERS"])
 
     def total(cluster):
-        return database.execute("SELECT sum(total) FROM totals").fetchone()[0]
+        return database.execute("SELECT coalesce(sum(cents), 0) FROM sales").fetchone()[0]
 
-    with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as database:
-        database.execute(SqliteStore.CREATE)
-        trial("totals", "orders", program, total, points=[HANDLER], value=order)
+    with contextlib.closing(sqlite3.connect(":memory:", autocommit=True)) as database:
+        trial("sales", "orders", program, total, value=lambda amount: {"cents": amount})
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,10 @@
 """Runs the recipes on real Kafka, through crashes, and on the embedded cluster, through broker faults."""
 
 import asyncio
+import contextlib
+import shlex
 import signal
+import sqlite3
 import sys
 import uuid
 
@@ -9,7 +12,7 @@ import pytest
 
 import kiel
 from tests.docs import blocks
-from tests.support import process
+from tests.support import commands, process
 from tests.support.admin_waits import until_response
 from tests.support.waiting import until
 
@@ -263,3 +266,94 @@ def test_job_that_is_stopped_early_commits_and_exits_with_status_1(kiel_cluster,
             assert await admin.committed("export") == {"orders": {0: 1}}
 
     asyncio.run(scenario())
+
+
+async def run_command(brokers, home, line):
+    """Run a ``kiel`` command line that must succeed, and return its output."""
+    argv = [sys.executable, "-m", *shlex.split(line)]
+    status, output, errors = await asyncio.to_thread(commands.run, home, argv, KIEL_BROKERS=brokers[0])
+    assert status == 0, errors
+    return output.decode()
+
+
+@pytest.mark.release
+def test_database_has_each_order_once_after_a_crash_a_replay_and_a_restore(kafka, start, name, tmp_path):
+    brokers = kafka.bootstrap
+    database = tmp_path / "sales.db"
+    static = setting("group_instance_id='sales'")  # its replacement need not wait for the session timeout
+    changes = ('"sales.db"', repr(str(database))), ('"sales"', repr(name)), ('"orders"', repr(name)), static
+    rejects_2 = ("< 2**63:", "< 2**63 and cents != 2:")
+    hangs_after_5 = ("*row)", "*row)\n            if cents == 5: await asyncio.Future()")
+
+    def execute(sql):
+        with contextlib.closing(sqlite3.connect(database, autocommit=True)) as connection:
+            return [value for (value,) in connection.execute(sql)]
+
+    async def until_stored(amounts):
+        await until(lambda: execute("SELECT cents FROM sales ORDER BY cents") == list(amounts), interval=0.05)
+
+    async def scenario():
+        await create_topics(brokers, name, 1)
+        async with kiel.Producer(brokers) as producer, kiel.Admin(brokers) as admin:
+            await producer.produce_many(name, [{"cents": cents} for cents in range(10)])
+            crashing = start(brokers, "sales.py", *changes, rejects_2, hangs_after_5)
+            await until_stored([0, 1, 3, 4, 5])
+            crashing.kill()
+
+            fixed = start(brokers, "sales.py", *changes)
+            await until_stored([0, 1, *range(3, 10)])
+            await run_command(brokers, tmp_path, f"kiel replay dlq.{name}.{name}")
+            await until_stored(range(10))
+            assert fixed.stop() == 0
+            assert await admin.committed(name) == {name: {0: 10}, f"retry.{name}.{name}.0s": {0: 1}}
+
+        # As after a restore from a backup, the database's offset is behind the committed one.
+        execute("DELETE FROM sales WHERE cents > 6")
+        restarted = start(brokers, "sales.py", *changes)
+        await until_stored(range(10))
+        assert restarted.stop() == 0
+
+    execute(load("sales.py")["CREATE"])
+    asyncio.run(scenario())
+
+
+def test_adding_partitions_keeps_the_order_of_each_key(kiel_cluster, tmp_path):
+    brokers = kiel_cluster.brokers
+    show_lag, add_partitions = (
+        text for _, text in blocks.with_languages("docs/recipes.rst", "Adding partitions without reordering a key")
+    )
+    keys = [f"customer-{number}" for number in range(20)]
+    handled = []
+    may_handle = asyncio.Event()
+
+    async def handle(record):
+        await may_handle.wait()
+        handled.append(record)
+
+    async def run_producer(values):
+        async with kiel.Producer(brokers) as producer:
+            await asyncio.gather(*(producer.produce("orders", value, key=key) for value in values for key in keys))
+
+    async def lag():
+        header, *rows = map(str.split, (await run_command(brokers, tmp_path, show_lag)).splitlines())
+        return sum(int(row[header.index("LAG")]) for row in rows if row[:2] == ["billing", "orders"])
+
+    async def scenario():
+        async with kiel.ManagedConsumer(brokers, "billing", ["orders"], metadata_max_age_ms=1000) as consumer:
+            billing = kiel.consume_until_closed(consumer, "orders", handle, records=True)
+            await consumer.wait_until_ready()
+            await run_producer(range(3))
+            assert await lag() == 3 * len(keys)
+            may_handle.set()
+            await until_response(lag, lambda total: total == 0)
+            assert len(handled) == 3 * len(keys)
+            await run_command(brokers, tmp_path, add_partitions + " --yes")
+            await run_producer(range(3, 6))
+            await kiel_cluster.caught_up("billing", "orders")
+        await billing
+
+    kiel_cluster.create_topic("orders", 3)
+    asyncio.run(scenario())
+    by_key = [[record for record in handled if record.key == key.encode()] for key in keys]
+    assert [[record.value for record in records] for records in by_key] == [list(range(6))] * len(keys)
+    assert any(records[0].partition != records[-1].partition for records in by_key)

@@ -1,4 +1,4 @@
-"""The logs agree with what producers reported: docs/guarantees.rst, "At least once" and "Message ordering"."""
+"""The logs agree with what producers reported: docs/guarantees.rst, "Producers" and "Message ordering"."""
 
 import collections
 

@@ -1,4 +1,4 @@
-"""How applications wrap a consume call, and how their pass over its batch ends: docs/guarantees.rst."""
+"""How applications wrap a consume call, and how their pass over its batch ends: docs/consuming.rst."""
 
 import asyncio
 import datetime
