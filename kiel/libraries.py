@@ -6,12 +6,12 @@ from kiel import exc
 
 
 @contextlib.contextmanager
-def required(package):
+def required(package, reason=""):
     """Wrap an import statement, which bundlers can follow. A failure raises MissingDependencyError naming `package`."""
     try:
         yield
     except Exception as error:  # a library built for something else may fail in any way
         raise exc.MissingDependencyError(
-            "the package %s is required (pip install %s) but failed to import: %s"
-            % (package, package, str(error) or type(error).__name__)
+            "%sthe package %s is required (pip install %s) but failed to import: %s"
+            % (reason, package, package, str(error) or type(error).__name__)
         )

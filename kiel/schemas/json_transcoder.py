@@ -1,18 +1,21 @@
-"""Converts between JSON text and Avro or JSON Schema values, for tools that do not know the schema type."""
+"""Converts between JSON text and Avro, Protobuf or JSON Schema values, for tools that do not know the schema type."""
 
+import asyncio
 import contextlib
+import functools
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from kiel.exc import SchemaError
 from kiel.schemas import exact_json, json_comments, json_formats, model_adapters
 from kiel.schemas.avro import json_representation, reading, value_checks
 from kiel.schemas.avro.schema import PRIMITIVES, AvroSchema
 from kiel.schemas.avro.unions import AmbiguousValue
 from kiel.schemas.base_format import Read, RegistryFormat, Write
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
+from kiel.schemas.wire_format import Headers
 from kiel.serde.record_serialization import from_json
+lazy from kiel.schemas import protobuf_json
 
 # Where a text comes from
 JSON = "json"
@@ -23,6 +26,8 @@ _CHECKS = {
     CSV: json_representation.CsvChecks,
     DUMP: json_representation.DumpChecks,
 }
+# Kafka's and Kafka Connect's header for the topic that a dead letter comes from
+_SOURCE_HEADERS = "__dlq.errors.topic", "__connect.errors.topic"
 _ONLY_AVRO = "record", "error", "enum", "fixed", "map", "int", "long", "float", "double", "bytes"
 
 
@@ -44,6 +49,7 @@ class JsonTranscoder(RegistryFormat[bytes]):
     """Its values are JSON, as bytes or JsonText. Times are ISO 8601, decimals are strings, and bytes are Base64."""
 
     _kinds = ("AVRO", "JSON", "PROTOBUF")
+    _builds_classes = True
 
     def __init__(
         self,
@@ -60,8 +66,26 @@ class JsonTranscoder(RegistryFormat[bytes]):
     def _record_name(self, text: str) -> None:
         """Subjects are always named after the topic."""
 
+    def decoder(self, topic: str | None, is_key: bool) -> Callable[..., bytes]:
+        """A dead-letter topic has no subject, so its schemas are looked up under the topic that a record comes from."""
+        decoder_for = functools.lru_cache(super().decoder)
+        own = decoder_for(topic, is_key)
+
+        def decode(data: bytes, headers: Headers | None = None) -> bytes:
+            return decoder_for(_source_topic(headers, topic), is_key)(data, headers) if headers else own(data)
+
+        return decode
+
+    def prefetch(
+        self, upcoming: Iterable[tuple[bytes | None, Headers | None]], is_key: bool, topic: str | None = None
+    ) -> list[asyncio.Future[Any]]:
+        prefetch = super().prefetch
+        return [task for each in upcoming for task in prefetch([each], is_key, _source_topic(each[1], topic))]
+
     def _compile_writer(self, schema: ResolvedSchema) -> Write:
-        if not _is_avro(schema):
+        if schema.kind == "PROTOBUF":
+            return protobuf_json.compile_writer(schema)
+        if schema.kind == "JSON":
             return _json_schema_writer(schema, self._validate)
         root = AvroSchema(schema).root
         writers = {key: value_checks.payload_writer(root, checks()) for key, checks in _CHECKS.items()}
@@ -80,7 +104,9 @@ class JsonTranscoder(RegistryFormat[bytes]):
         return write_text
 
     def _compile_reader(self, writer: ResolvedSchema, reader: ResolvedSchema | None = None) -> Read:
-        if not _is_avro(writer):
+        if writer.kind == "PROTOBUF":
+            return protobuf_json.compile_reader(writer)
+        if writer.kind == "JSON":
             return _json_schema_reader(writer, self._validate)
         schema = AvroSchema(writer)
         read = reading.compile_reader(schema, legacy_bytes=self._legacy_bytes, names_branches=True)
@@ -135,10 +161,8 @@ def _json_schema_reader(schema: ResolvedSchema, validate: bool) -> Read:
     return read_text
 
 
-def _is_avro(schema: ResolvedSchema) -> bool:
-    if schema.kind == "PROTOBUF":
-        raise SchemaError("Protobuf requires a generated class; use kiel.schemas.Protobuf in a program")
-    return schema.kind == "AVRO"
+def _source_topic(headers: Headers | None, default: str | None) -> str | None:
+    return next((each.decode("latin-1") for name, each in headers or () if name in _SOURCE_HEADERS and each), default)
 
 
 def is_avro_text(text: str) -> bool:

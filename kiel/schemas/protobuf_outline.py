@@ -9,7 +9,19 @@ lazy from google.protobuf import descriptor_pb2
 
 type Path = tuple[int, ...]
 
+# Every registry has the files in these directories. {directory: (the parent of its modules, their package)}
+BUILT_IN = {
+    "google/protobuf/": ("", "protobuf"),
+    "google/type/": ("", "googleapis-common-protos"),
+    "confluent/": ("confluent_kafka.schema_registry.", "confluent-kafka[protobuf]"),
+}
 _PROTO_TOKENS = re.compile(r"""//[^\n]*|/\*.*?\*/|("(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[\w.]+|\S)""", re.DOTALL)
+
+
+def deserialized(text: str) -> Any:
+    """Return the FileDescriptorProto that `text` encodes, or None for .proto text."""
+    is_base64 = re.fullmatch(r"[A-Za-z\d+/=]+", text)
+    return descriptor_pb2.FileDescriptorProto.FromString(base64.b64decode(text)) if is_base64 else None
 
 
 def message_paths(text: str, counts_maps: bool = False) -> dict[str, Path]:
@@ -17,15 +29,14 @@ def message_paths(text: str, counts_maps: bool = False) -> dict[str, Path]:
 
     :param counts_maps: count a map field in .proto text as a nested message, as a descriptor does
     """
-    file = descriptor_pb2.FileDescriptorProto()
-    if re.fullmatch(r"[A-Za-z\d+/=]+", text):
-        file.ParseFromString(base64.b64decode(text))
-    else:
+    file = deserialized(text)
+    if file is None:
+        file = descriptor_pb2.FileDescriptorProto()
         _outline(text, file, counts_maps)
     return dict(_paths(file.message_type))
 
 
-def message_names(text: str, expected: str) -> dict[Path, str]:
+def message_names(text: str, expected: str | None = None) -> dict[Path, str]:
     """Return {message indexes: name without the package}.
 
     confluent-kafka takes the indexes from the class's descriptor, even if the schema is registered as text. They

@@ -130,6 +130,8 @@ def test_key_and_header_match_exactly_without_decoding_the_value(flags, key, hea
         ('{"id":1}', b'{"id": 1}', True),
         ('{"b":"\\u00fc","a":1}', '{"a": 1, "b": "ü"}'.encode(), True),
         ('{"id":1}', b'{"id": 10}', False),
+        ('{"ids":[1]}', b'{"ids": ["1"]}', True),
+        ('{"id":true}', b'{"id": 1}', False),
         ("ann", b'"ann"', True),
         ('"ann"', b'"ann"', True),
         ("7", b'"7"', True),

@@ -6,7 +6,7 @@ import json
 import os
 import urllib.request
 
-from tests.support import cache, kafka, maven, process
+from tests.support import cache, java, kafka, maven, process
 from tests.support.waiting import block_until
 
 VERSION = "2.6.13.Final"
@@ -27,6 +27,15 @@ def request(url, method="GET", body=None):
     message.add_header("Content-Type", "application/vnd.schemaregistry.v1+json")
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(message, timeout=60) as response:
         return json.load(response)
+
+
+def protobuf_peer(url, *arguments):
+    """Run ProtobufPeer.java, and return its output. Confluent's Java serializer is not on Maven Central."""
+    artifacts = [("io.apicurio", "apicurio-registry-serdes-protobuf-serde", VERSION)]
+    jars = cache.entry("apicurio-protobuf-serde-" + VERSION, lambda directory: maven.copy_jars(directory, artifacts))
+    source = os.path.join(os.path.dirname(os.path.abspath(__file__)), "ProtobufPeer.java")
+    command = [maven.java(), *java.SHORT, "-cp", os.path.join(jars, "*"), source]
+    return process.run([*command, url.replace("ccompat/v7", "registry/v2"), *arguments], timeout=300)
 
 
 @contextlib.contextmanager

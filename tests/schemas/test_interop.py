@@ -11,8 +11,9 @@ import kiel
 from kiel.schemas import Avro, JsonSchema, Protobuf, Registry
 from kiel.serde.interface import when_ready
 from tests.schemas import apicurio
-from tests.support import needs
+from tests.support import commands, needs
 from tests.support.asyncio_loop import async_test
+from tests.support.proto_files import ORDER_V1, ORDER_V2, descriptors, full_order, generated
 from tests.support.schema_models import dataclass
 from tests.support.schemas import (
     ORDER,
@@ -151,6 +152,63 @@ def test_kiel_and_confluent_read_each_others_records_across_schema_versions(kafk
         ] == expected
     # Both clients got the same schema ids.
     assert [each.key()[:5] for each in messages[::2]] == [each.key()[:5] for each in messages[1::2]]
+
+
+@pytest.fixture
+def shell(kafka, url, topic, tmp_path):
+    """Return a function that runs a command on the topic, and returns its output."""
+
+    def run(command, *arguments, text=""):
+        (tmp_path / "in.jsonl").write_text(text)
+        source = tmp_path / "in.jsonl" if command == "produce" else "-e"
+        line = commands.command_line(kafka, command, topic, source, *arguments, "--schema-registry", url)
+        status, out, errors = commands.run(tmp_path, line)
+        assert (status, errors) == (0, ""), errors
+        return out.decode()
+
+    return run
+
+
+def raw_values(kafka, topic, count):
+    return [value for _, value in asyncio.run(consume(kafka, topic, bytes, count))]
+
+
+def test_protobuf_without_a_class_and_confluent_read_each_other(kafka, url, peer, topic, shell):
+    from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
+    from confluent_kafka.serialization import SerializationContext
+
+    context = SerializationContext(topic, "value")
+    order, document = full_order()
+    newer = generated("Order", ORDER_V2)(priority=3)
+    values = [order, generated("Refund")(id=1), generated("Order.Line")(item="lamp"), newer]
+    for value in values:
+        asyncio.run(produce(kafka, topic, bytes, ProtobufSerializer(type(value), peer)(value, context)))
+    received = [value for _, value in asyncio.run(consume(kafka, topic, Protobuf(Registry(url)), 4))]
+    assert list(map(str, received)) == list(map(str, values))
+    assert json.loads(shell("consume", "--where", "note=ring")) == document
+    shell("produce", "--restore", text=shell("consume", "--format", "json"))
+    shell("produce", text='{"priority": 3}')
+    for value, data in zip([*values, newer], raw_values(kafka, topic, 9)[4:], strict=True):
+        assert ProtobufDeserializer(type(value), None, peer)(data, context) == value
+
+
+def test_protobuf_without_a_class_and_java_read_each_other(kafka, url, topic, shell):
+    from google.protobuf import json_format
+
+    order, document = full_order()
+    payload = order.SerializeToString()
+    data = bytes.fromhex(apicurio.protobuf_peer(url, topic, "write", descriptors(ORDER_V1).hex(), payload.hex()))
+    assert "message Order {" in apicurio.request(f"{url}/subjects/{topic}-value/versions/latest")["schema"]
+    # Apicurio's format has the message's name where Confluent's has its indexes.
+    name = b"\7\n\5Order"
+    assert data[5:] == name + payload
+    asyncio.run(produce(kafka, topic, bytes, data[:5] + b"\0" + payload))
+    assert json.loads(shell("consume")) == document
+    shell("produce", text=json.dumps(document))
+    ours = raw_values(kafka, topic, 2)[1]
+    assert ours[:6] == data[:5] + b"\0"
+    printed = apicurio.protobuf_peer(url, topic, "read", (ours[:5] + name + ours[6:]).hex())
+    assert json.loads(printed) == json_format.MessageToDict(order, descriptor_pool=order.DESCRIPTOR.file.pool)
 
 
 def titled(title, *fields):

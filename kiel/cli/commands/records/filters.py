@@ -71,7 +71,7 @@ class Search:
 
     def warn_if_undecoded(self, has_registry: bool) -> None:
         if self.undecoded:
-            hint = "" if has_registry else "; for Avro or JSON Schema, pass --schema-registry URL"
+            hint = "" if has_registry else "; for values with a schema, pass --schema-registry URL"
             hint += "; if keys have a schema, pass --schema-keys" if self._has_raw_key_filter else ""
             text = "the search could not decode %d record(s) as text or JSON, and may have missed matches%s"
             output.warn(text % (self.undecoded, hint))
@@ -92,7 +92,8 @@ def _has_key(keys: list[str], is_json: bool) -> Filter:
         # A zero byte precedes a schema id.
         if record.key.startswith(b"\0"):
             return None
-        return is_json and _is_among(_parsed(record.key), wanted)
+        found = _parsed(record.key) if is_json else _NOTHING
+        return any(_equals(found, each) for each in wanted)
 
     return matches
 
@@ -138,7 +139,8 @@ def _where(text: str) -> Filter:
         found = _parsed(record.value)
         if found is _NOTHING and record.value:
             return None
-        return _is_among(nested_field(found, names, _NOTHING), wanted)
+        found = nested_field(found, names, _NOTHING)
+        return any(_equals(found, each) for each in wanted)
 
     return matches
 
@@ -152,11 +154,15 @@ def nested_field(document: Any, names: list[str], default: Any = None) -> Any:
     return document
 
 
-def _is_among(found: Any, wanted: list[Any]) -> bool:
-    # In Python, True == 1.
-    return found is not _NOTHING and any(
-        found == each and isinstance(found, bool) == isinstance(each, bool) for each in wanted
-    )
+def _equals(found: Any, wanted: Any) -> bool:
+    if type(found) is type(wanted) is dict:
+        return found.keys() == wanted.keys() and all(_equals(found[key], wanted[key]) for key in found)
+    if type(found) is type(wanted) is list:
+        return len(found) == len(wanted) and all(map(_equals, found, wanted))
+    # Protobuf's JSON has 64-bit integers as strings. In Python, True == 1.
+    if type(wanted) is int and found == str(wanted):
+        return True
+    return found is not _NOTHING and found == wanted and isinstance(found, bool) == isinstance(wanted, bool)
 
 
 def _parsed(text: str | bytes) -> Any:

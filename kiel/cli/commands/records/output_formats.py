@@ -88,7 +88,7 @@ def _json(is_key_decoded: bool, is_value_decoded: bool, record: Record) -> str:
 def _data(name: str, data: bytes | None, is_decoded: bool = False) -> str:
     """Render a key or value as a JSON member: a string if it is valid UTF-8, otherwise Base64.
 
-    A second member tells a restore that the data was decoded with a registry, and holds its Avro ``types``, if any.
+    A second member tells a restore that the data was decoded with a registry, and holds its ``types``, if any.
     """
     if data is None:
         return '"%s": null' % name

@@ -1,4 +1,4 @@
-"""The Schema Registry options of ``kiel consume``, ``kiel produce`` and ``kiel replay``."""
+"""The Schema Registry options of the commands that read or write records."""
 
 import argparse
 import contextlib
@@ -26,13 +26,15 @@ def add_to(parser: argparse.ArgumentParser, action: str, is_producer: bool = Fal
         % (AUTH, TOKEN),
     )
     choice = group.add_mutually_exclusive_group()
-    choice.add_argument("--schema-registry", metavar="URL", help="%s (Avro or JSON Schema)" % action)
+    choice.add_argument("--schema-registry", metavar="URL", help="%s (Avro, Protobuf or JSON Schema)" % action)
     choice.add_argument("--no-schema-registry", action="store_true", help="ignore the registry in the config file")
     group.add_argument("--schema-keys", action="store_true", help="keys also use the registry")
     if is_producer:
         group.add_argument(
             "--schema-file", metavar="FILE", help="register and use this value schema: Avro or JSON Schema"
         )
+        group.add_argument("--schema-message", metavar="NAME", help="the values' Protobuf message (default: the first)")
+        group.add_argument("--schema-key-message", metavar="NAME", help="the same for keys")
     else:
         group.add_argument(
             "--schema-legacy-bytes",
@@ -49,32 +51,42 @@ def add_to(parser: argparse.ArgumentParser, action: str, is_producer: bool = Fal
         action="store_true",
         help="ignore the schemas' data contract rules; produce then writes values unencrypted and unmasked",
     )
-    parser.set_defaults(schema_file=None, schema_legacy_bytes=False)
+    parser.set_defaults(schema_file=None, schema_message=None, schema_key_message=None, schema_legacy_bytes=False)
 
 
 def of(args: argparse.Namespace) -> RecordTranscoder | None:
-    """Return the RecordTranscoder, or None if neither a flag nor the config file selects a registry."""
-    stored = {} if args.no_schema_registry else args.stored_registry
-    url = stored.get("schema_registry") if args.schema_registry is None else args.schema_registry
+    """Return the RecordTranscoder, or None if neither a flag nor a file selects a registry."""
+    url = args.schema_registry
+    if url is None and not args.no_schema_registry:
+        url = args.stored_registry.get("schema_registry")
     if url is not None:
-        # The config file's credentials must not go to another registry.
-        is_stored = url.rstrip("/") == stored.get("schema_registry", "").rstrip("/")
-        return RecordTranscoder(args, url, stored if is_stored else {})
-    if any(value for name, value in vars(args).items() if name.startswith("schema_")):
+        return RecordTranscoder(args, url)
+    if are_given(args):
         raise ConfigurationError("the other --schema options require --schema-registry URL")
     return None
+
+
+def are_given(args: argparse.Namespace) -> bool:
+    return any(value for name, value in vars(args).items() if name.startswith("schema_"))
+
+
+def _options_for(url: str, stored: dict[str, str]) -> dict[str, str]:
+    """A file's credentials must not go to another registry than the one that it names."""
+    return stored if url.rstrip("/") == stored.get("schema_registry", "").rstrip("/") else {}
 
 
 class RecordTranscoder:
     """``values`` and ``keys`` are formats whose values are JSON text. ``keys`` is None for raw keys.
 
-    `stored` has the config file's options for this registry. ``hint`` completes a message about a failed conversion.
+    ``hint`` completes a message about a failed conversion.
     """
 
-    def __init__(self, args: argparse.Namespace, url: str, stored: Mapping[str, str]) -> None:
+    def __init__(self, args: argparse.Namespace, url: str) -> None:
         # Most commands run without a registry, and need not import its client.
         from kiel.schemas import Registry, base_format, json_transcoder
 
+        stored = _options_for(url, args.stored_registry)
+        auth = _auth(stored, args.cluster is not None)
         ca = args.schema_ca or stored.get("schema_ca")
         lines = [*filter(None, stored.get("schema_header", "").split("\n")), *args.schema_header]
         # A header may hold a secret, so the error does not quote it.
@@ -82,7 +94,7 @@ class RecordTranscoder:
             raise ConfigurationError("--schema-header must be NAME=VALUE")
         headers = dict(each.split("=", 1) for each in lines)
         try:
-            registry = Registry(url, _auth(stored, args.cluster), {"ca_certs": ca} if ca else None, headers=headers)
+            registry = Registry(url, auth, {"ca_certs": ca} if ca else None, headers=headers)
         except ConfigurationError as error:
             raise ConfigurationError(error_rewriting.with_flags(str(error), error_rewriting.REGISTRY_FLAGS)) from None
         self.hint = "" if args.schema_registry else STORED_HINT
@@ -101,8 +113,7 @@ class RecordTranscoder:
         )
         self.values = create(source)
         self.keys = create() if args.schema_keys else None
-        self._topic = args.topic
-        self._timeout_ms = args.timeout_ms
+        self._args = args
         self._json_text = json_transcoder.json_text
 
     def without_id_headers[T](self, headers: Sequence[tuple[str, T]]) -> Sequence[tuple[str, T]]:
@@ -116,7 +127,7 @@ class RecordTranscoder:
         from kiel.schemas.registry import DEFAULT_MISSING_SECONDS
 
         # An unknown schema id is retried before it counts as a mismatch.
-        timeout_ms = self._timeout_ms + 1000 * DEFAULT_MISSING_SECONDS
+        timeout_ms = self._args.timeout_ms + 1000 * DEFAULT_MISSING_SECONDS
         fields = {}
         for name, transcoder in ("key", self.keys), ("value", self.values):
             data = getattr(record, name)
@@ -162,18 +173,20 @@ class RecordTranscoder:
         transcoder = self.keys if is_key else self.values
         if transcoder is None or text is None:
             return text
-        data = transcoder.encode(self._json_text(text, origin, types), self._topic, is_key)
-        return data if type(data) is bytes else await serde_interface.when_ready(data.encode, self._timeout_ms)
+        if message := self._args.schema_key_message if is_key else self._args.schema_message:
+            types = {**(types or {}), "": message}
+        data = transcoder.encode(self._json_text(text, origin, types), self._args.topic, is_key)
+        return data if type(data) is bytes else await serde_interface.when_ready(data.encode, self._args.timeout_ms)
 
 
-def _auth(stored: Mapping[str, str], cluster: str | None) -> tuple[str, str] | Callable[[], str] | None:
-    """Return the credentials. As with passwords, the environment takes precedence unless --cluster is given."""
+def _auth(stored: Mapping[str, str], prefers_file: bool) -> tuple[str, str] | Callable[[], str] | None:
+    """Return the credentials. They have the same order of precedence as passwords."""
     from_file = stored.get("schema_registry_auth"), stored.get("schema_registry_token")
     from_environment = os.environ.get(AUTH), os.environ.get(TOKEN)
-    uses_file = any(from_file) and (cluster is not None or not any(from_environment))
+    uses_file = any(from_file) and (prefers_file or not any(from_environment))
     basic, token = from_file if uses_file else from_environment
     if basic and (token or ":" not in basic):
-        names = ("schema-registry-auth", "schema-registry-token") if uses_file else (AUTH, TOKEN)
+        names = ("schema-registry-auth", "a token") if uses_file else (AUTH, TOKEN)
         raise ConfigurationError("set either %s to USER:PASSWORD, or %s" % names)
     if basic:
         user, password = basic.split(":", 1)
