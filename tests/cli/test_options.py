@@ -122,10 +122,10 @@ def test_properties_file_without_brokers_suggests_brokers_flag(kiel_cli, tmpdir)
 
 def test_ignored_properties_are_reported(kiel_cli, tmpdir, logbook):
     path = tmpdir.join("client.properties")
-    path.write("isolation.level=read_uncommitted\nschema.registry.url=x\n")
+    path.write("isolation.level=read_uncommitted\nksql.url=x\n")
     err = kiel_cli(None, "consume", "orders", "-F", path, "-b", "a:b")[2]
-    assert all(text in err for text in ("only --isolation sets it", "schema.registry.url", "--brokers"))
-    logbook.expect("schema.registry.url")
+    assert all(text in err for text in ("only --isolation sets it", "ksql.url", "--brokers"))
+    logbook.expect("ksql.url")
 
 
 def test_help_starts_with_example_and_own_options(parser):

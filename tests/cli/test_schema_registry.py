@@ -124,6 +124,35 @@ def test_config_file_names_the_registry_and_its_credentials(run, kiel_cluster, i
     logbook.expect("HTTP 401")
 
 
+@pytest.mark.parametrize("prefix", ["", "schema.registry."])
+def test_properties_file_names_the_registry_and_its_credentials(run, ini, tmp_path, monkeypatch, logbook, prefix):
+    path = tmp_path / "client.properties"
+    flags = f" -F {path} --timeout-ms 500"
+    with EmbeddedRegistry(auth=("KEY", "s3:cret")) as server, EmbeddedRegistry(auth=("KEY", "s3:cret")) as other:
+        server.register("orders-value", ORDER)
+        other.register("orders-value", ORDER)
+        path.write_text(
+            f"schema.registry.url={server.url}\nbasic.auth.credentials.source=USER_INFO\n"
+            f"{prefix}basic.auth.user.info=KEY:s3:cret\n"
+        )
+        monkeypatch.setenv("KIEL_REGISTRY_AUTH", "KEY:wrong")
+        assert run("produce orders" + flags, '{"id": 7}')[::2] == (0, "")
+        for more in "", f" --schema-registry {server.url}/":
+            assert run("consume orders -e" + flags + more) == (0, '{"id": 7}\n', "")
+        assert run("consume orders -e --no-schema-registry" + flags)[1].startswith("\0")
+
+        # Neither a flag nor the config file directs the credentials to another registry.
+        ini.write(f"[other]\nschema-registry = {other.url}\n")
+        for more in " --schema-registry " + other.url, " --cluster other":
+            status, _, err = run("produce orders" + flags + more, '{"id": 7}')
+            assert status == 1 and "401" in err and "cret" not in err
+
+        path.write_text(f"schema.registry.url={server.url}\n{prefix}basic.auth.user.info=secret\n")
+        status, _, err = run("consume orders -e" + flags)
+        assert status == 1 and "basic.auth.user.info" in err and "secret" not in err
+    logbook.expect("HTTP 401")
+
+
 @pytest.mark.parametrize("options", ["", " --filter id"])
 @pytest.mark.parametrize("decodable", [0, 2])
 def test_group_stops_at_a_plain_record_and_does_not_commit_it(

@@ -58,7 +58,7 @@ def of(args: argparse.Namespace) -> RecordTranscoder | None:
     """Return the RecordTranscoder, or None if neither a flag nor a file selects a registry."""
     url = args.schema_registry
     if url is None and not args.no_schema_registry:
-        url = args.stored_registry.get("schema_registry")
+        url = args.stored_registry.get("schema_registry") or args.properties_registry.get("schema_registry")
     if url is not None:
         return RecordTranscoder(args, url)
     if are_given(args):
@@ -85,8 +85,9 @@ class RecordTranscoder:
         # Most commands run without a registry, and need not import its client.
         from kiel.schemas import Registry, base_format, json_transcoder
 
-        stored = _options_for(url, args.stored_registry)
-        auth = _auth(stored, args.cluster is not None)
+        from_properties = _options_for(url, args.properties_registry)
+        stored = from_properties | _options_for(url, args.stored_registry)
+        auth = _auth(stored, args.cluster is not None or "schema_registry_auth" in from_properties)
         ca = args.schema_ca or stored.get("schema_ca")
         lines = [*filter(None, stored.get("schema_header", "").split("\n")), *args.schema_header]
         # A header may hold a secret, so the error does not quote it.
@@ -186,7 +187,7 @@ def _auth(stored: Mapping[str, str], prefers_file: bool) -> tuple[str, str] | Ca
     uses_file = any(from_file) and (prefers_file or not any(from_environment))
     basic, token = from_file if uses_file else from_environment
     if basic and (token or ":" not in basic):
-        names = ("schema-registry-auth", "a token") if uses_file else (AUTH, TOKEN)
+        names = ("schema-registry-auth (basic.auth.user.info)", "a token") if uses_file else (AUTH, TOKEN)
         raise ConfigurationError("set either %s to USER:PASSWORD, or %s" % names)
     if basic:
         user, password = basic.split(":", 1)
