@@ -5,6 +5,9 @@ import cProfile
 import io
 import json
 import os
+import resource
+import subprocess
+import sys
 import time
 import uuid
 from collections.abc import Callable
@@ -22,6 +25,8 @@ DESCRIPTION = (
     "CPU time per record of eight fields with the schema cached, as the best of several alternating rounds. A client "
     "with a format may use 1.1 times the CPU of one with the bare codec and validator as a function, plus 0.7 µs. "
     "The speedup is over confluent-kafka's deserializers. "
+    "The command prints 100,000 Protobuf records, and its CPU time includes its start. It is compared with a "
+    "confluent-kafka script that has the generated class and calls MessageToJson. "
     "The last figure counts calls into the schema code while default JSON clients produce and consume."
 )
 VALUE = {
@@ -34,6 +39,29 @@ VALUE = {
     "country": "GB",
     "created": 1714996800000,
 }
+# It builds its class as a generated module does, and prints one line per record.
+CONFLUENT_SCRIPT = """
+import sys
+from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer
+from confluent_kafka.serialization import SerializationContext
+from google.protobuf import descriptor_pool, json_format, message_factory
+
+brokers, topic, count, descriptor = sys.argv[1:]
+file = descriptor_pool.Default().AddSerializedFile(bytes.fromhex(descriptor))
+order = message_factory.GetMessageClass(file.message_types_by_name["Order"])
+deserialize = ProtobufDeserializer(order, {"subject.name.strategy.type": "TOPIC"})
+context = SerializationContext(topic, "value")
+consumer = Consumer({"bootstrap.servers": brokers, "group.id": topic, "enable.auto.commit": False})
+consumer.assign([TopicPartition(topic, 0, 0)])
+remaining = int(count)
+while remaining:
+    for record in consumer.consume(min(remaining, 1000), 1):
+        message = deserialize(record.value(), context)
+        print(json_format.MessageToJson(message, preserving_proto_field_name=True, indent=None))
+        remaining -= 1
+consumer.close()
+"""
 
 
 class FormatCase(NamedTuple):
@@ -169,6 +197,26 @@ async def create_topics(brokers: str, count: int) -> list[str]:
     return topics
 
 
+def cpu_seconds(count: int, *arguments: str) -> float:
+    """Return the CPU time of a Python program that prints `count` lines."""
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    result = subprocess.run([sys.executable, *arguments], stdout=subprocess.PIPE, check=True)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    assert result.stdout.count(b"\n") == count
+    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+
+
+async def compare_command(brokers: str, url: str, case: FormatCase, rounds: int, count: int) -> dict[str, Any]:
+    (topic,) = await create_topics(brokers, 1)
+    async with kiel.Producer(brokers, case.schema_format) as producer:
+        await produce(producer, topic, case.value, count)
+    command = "-m", "kiel", "consume", topic, "-e", "-b", brokers, "--schema-registry", url
+    script = "-c", CONFLUENT_SCRIPT, brokers, topic, str(count), case.value.DESCRIPTOR.file.serialized_pb.hex()
+    ours, theirs = zip(*[(cpu_seconds(count, *command), cpu_seconds(count, *script)) for _ in range(rounds)])
+    label = "Protobuf: CPU time of kiel consume, relative to the script"
+    return {"label": label, "value": min(ours) / min(theirs), "unit": "times", "at_most": 1}
+
+
 async def schema_calls_without_formats(brokers: str, count: int) -> int:
     (topic,) = await create_topics(brokers, 1)
     async with kiel.Producer(brokers) as producer, kiel.SingleConsumer(brokers) as consumer:
@@ -184,7 +232,9 @@ def measure(port: int, smoke: bool) -> list[dict[str, Any]]:
     rows = []
     rounds, count = (2, 100) if smoke else (12, 10000)
     with EmbeddedRegistry() as registry:
-        for name, case in cases(registry.url).items():
+        by_name = cases(registry.url)
+        for name, case in by_name.items():
             rows += asyncio.run(compare(brokers, name, case, rounds, count))
+        rows.append(asyncio.run(compare_command(brokers, registry.url, by_name["Protobuf"], rounds // 2, 10 * count)))
     calls = asyncio.run(schema_calls_without_formats(brokers, count))
     return rows + [{"label": "schema code in clients without formats", "value": calls, "unit": "calls", "at_most": 0}]
