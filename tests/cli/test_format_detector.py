@@ -175,6 +175,20 @@ def test_key_option_takes_record_key_from_json_field():
     ]
 
 
+def test_key_option_takes_a_nested_field_unless_a_name_has_the_dot():
+    rows = [
+        '{"a": {"id": 1.50}}',
+        '{"a.id": "own", "a": {"id": 2}}',
+        '{"a": {"id": null}}',
+        '{"a": null}',
+        '{"a": "id"}',
+    ]
+    _, keys, _, refused = read("\n".join(rows), key="a.id")
+    assert keys == [b"1.50", b"own", None]
+    assert refused == [(number, "missing the --key field: %r" % rows[number - 1]) for number in (4, 5)]
+    assert read("a.id,name\n7,Ann\n", "people.csv", key="a.id")[1] == [b"7"]
+
+
 @pytest.mark.parametrize("name", ["standard input", "events.json"])
 @pytest.mark.parametrize("text", ['{\n  "a": 1\n}\n', '[\n{"a": 1},\n{"a": 2}\n]', '[{"a": 1},\n{"a": 2}]'])
 def test_multiline_json_document_is_rejected_with_jq_hint(name, text):
@@ -198,7 +212,10 @@ def test_log_lines_are_not_detected_as_json(line):
         ("{", "invalid JSON"),
         ('{"key": "a"}', 'requires an object with "value"'),
         ('{"value": "a", "kee": "b"}', "field 'kee'"),
-        ('{"value": {}}', '"value" must be'),
+        ('{"value": {"a": NaN}}', "NaN is not a JSON number"),
+        ('{"value": 1, "headers": {"a": "\\ud800"}}', '"value" must be'),
+        ('{"value": 1, "headers": "a=b"}', '"headers" must be an object'),
+        ('{"value": {}, "value_base64": ""}', "cannot combine"),
         ('{"value": "\\ud800"}', '"value" must be'),
         ('{"value_base64": "?"}', "Base64"),
         ('{"value": "", "value_base64": ""}', "cannot combine"),

@@ -11,6 +11,7 @@ from kiel import settings
 from kiel.cli.commands import output
 from kiel.cli.commands.files.format_detector import ENDINGS, FormatDetector
 from kiel.cli.commands.files.line_formats import Records
+from kiel.cli.commands.files.whole_file import WholeFile
 from kiel.exc import UsageError
 
 # The maximum size of a read. A pipe may return less.
@@ -45,7 +46,7 @@ class BackgroundReader:
     ``position`` is the number of bytes read. ``size`` is the file size, or 0 if unknown.
     """
 
-    def __init__(self, file: BinaryIO, reader: FormatDetector) -> None:
+    def __init__(self, file: BinaryIO, reader: FormatDetector | WholeFile) -> None:
         self._file = file
         self._reader = reader
         self._loop = asyncio.get_running_loop()

@@ -1,14 +1,21 @@
-"""Parses the output of ``kiel consume --format json`` back into records, for ``kiel produce --restore``."""
+"""Parses the output of ``kiel consume --format json``, or hand-written records, for ``kiel produce --restore``."""
 
 import base64
+import json
+import re
+from collections.abc import Iterator
 from typing import Any
 
-from kiel.cli.commands.files.line_formats import Attributes, Records, Refused, shown, to_bytes
+from kiel.cli.commands.files.line_formats import Attributes, Records, Refused, refuse_constant, shown, to_bytes
 from kiel.serde.record_serialization import loads_utf8
 
 _DATA_FIELDS = {"key", "key_base64", "key_types", "value", "value_base64", "value_types"}
 _OTHER_FIELDS = {"topic", "partition", "offset", "timestamp", "headers"}
 _KCAT_FIELDS = {"topic", "partition", "offset", "key", "payload"}
+
+# The punctuation before a name or a value in a JSON object
+_GAP = re.compile(r"\s*[{,:]\s*(?=[^\s}])")
+_DECODER = json.JSONDecoder(parse_constant=refuse_constant)
 
 _HINT = (
     "the input looks like the output of `kiel consume --format json`, and each whole line is sent as a value; "
@@ -66,9 +73,11 @@ class DumpParser:
         return Records(values, keys, lines, refused, all_attributes)
 
 
-def _document(line: str | bytes) -> dict[str, Any]:
+def _document(line: bytes) -> dict[str, Any]:
     try:
         document = loads_utf8(line)
+        if isinstance(document, dict):
+            _convert_to_dump(document, line)
     except (ValueError, RecursionError) as error:
         raise Refused("invalid JSON: %s" % error) from None
     # A missing value must not become a tombstone, which would delete the key.
@@ -78,6 +87,31 @@ def _document(line: str | bytes) -> dict[str, Any]:
     if unknown:
         raise Refused("--restore does not support the field %s" % shown(min(unknown)))
     return document
+
+
+def _convert_to_dump(document: dict[str, Any], line: bytes) -> None:
+    """Replace an object of headers, and a key or value that is not a string, with a dump's spelling of them."""
+    names = [name for name in ("key", "value") if not isinstance(document.get(name), str | None)]
+    has_header_object = isinstance(document.get("headers"), dict)
+    if not (names or has_header_object):
+        return
+    texts = dict(_fields(line.decode("utf-8-sig")))
+    document.update((name, texts[name]) for name in names)
+    if has_header_object:
+        document["headers"] = [{"name": name, "value": value} for name, value in _fields(str(texts["headers"]))]
+
+
+def _fields(text: str) -> Iterator[tuple[str, str | None]]:
+    """Yield the names and values of a valid JSON object. A value other than a string or null keeps its JSON text.
+
+    Serializing it again could change a number's digits, or drop a repeated name.
+    """
+    end = 0
+    while gap := _GAP.match(text, end):
+        name, end = _DECODER.raw_decode(text, gap.end())
+        start = next(_GAP.finditer(text, end)).end()
+        value, end = _DECODER.raw_decode(text, start)
+        yield name, value if isinstance(value, str | None) else text[start:end]
 
 
 def _data(document: dict[str, Any], name: str) -> bytes | None:
@@ -115,7 +149,7 @@ def _types(document: dict[str, Any], name: str) -> dict[str, str] | None:
 def _headers(document: dict[str, Any]) -> list[tuple[str, bytes | None]]:
     headers = document.get("headers") or []
     if not isinstance(headers, list) or not all(map(_is_header, headers)):
-        raise Refused('"headers" must be a list of objects with "name" and "value"')
+        raise Refused('"headers" must be an object, or a list of objects with "name" and "value"')
     return [(header["name"], _data(header, "value")) for header in headers]
 
 

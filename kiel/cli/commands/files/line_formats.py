@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from kiel.cli.commands.files.text_decoder import BINARY, unreadable
+from kiel.cli.commands.records.filters import nested_field
 from kiel.serde.record_serialization import from_json
 
 # The maximum number of input characters quoted in an error.
@@ -144,7 +145,7 @@ class PlainLines:
 
 
 class JsonLines:
-    """Validates each line as JSON, without reformatting it. `key` names the key field."""
+    """Validates each line as JSON, without reformatting it. `key` is the key field's name, or its path."""
 
     def __init__(self, key: str | None, encoding: str, max_record_bytes: float = math.inf) -> None:
         self._key = key
@@ -167,32 +168,36 @@ class JsonLines:
             document = from_json(value)
             if "NaN" in line or "Infinity" in line:
                 # Python accepts these constants, but they are not valid JSON.
-                json.loads(line, parse_constant=_refuse_constant)
+                json.loads(line, parse_constant=refuse_constant)
         except (ValueError, RecursionError) as error:
             raise Refused("invalid JSON: %s: %s" % (error, shown(line)))
-        return None if self._key is None else self._key_of(document, line), value
-
-    def _key_of(self, document: Any, line: str) -> bytes | None:
-        if not isinstance(document, dict) or self._key not in document:
-            raise Refused("missing the --key field: %s" % shown(line))
-        found = document[self._key]
-        if isinstance(found, float):
-            # Preserve the original digits.
-            found = _DIGITS.decode(line)[self._key]
-        if found is None:
-            return None
-        if isinstance(found, (dict, list)):
-            raise Refused("key field %r must be a string or number: %s" % (self._key, shown(line)))
-        try:
-            return (found if isinstance(found, str) else json.dumps(found)).encode("utf-8")
-        except UnicodeEncodeError:
-            raise Refused("key field %r contains an unpaired surrogate: %s" % (self._key, shown(line)))
+        return None if self._key is None else _key_of(document, self._key, line), value
 
 
+def _key_of(document: Any, field: str, line: str) -> bytes | None:
+    # A field's own name may contain a dot.
+    names = [field] if isinstance(document, dict) and field in document else field.split(".")
+    found = nested_field(document, names, _MISSING)
+    if found is _MISSING:
+        raise Refused("missing the --key field: %s" % shown(line))
+    if isinstance(found, float):
+        # Preserve the original digits.
+        found = nested_field(_DIGITS.decode(line), names)
+    if found is None:
+        return None
+    if isinstance(found, (dict, list)):
+        raise Refused("key field %r must be a string or number: %s" % (field, shown(line)))
+    try:
+        return (found if isinstance(found, str) else json.dumps(found)).encode("utf-8")
+    except UnicodeEncodeError:
+        raise Refused("key field %r contains an unpaired surrogate: %s" % (field, shown(line)))
+
+
+_MISSING = object()
 _DIGITS = json.JSONDecoder(parse_float=str)
 
 
-def _refuse_constant(name: str) -> None:
+def refuse_constant(name: str) -> None:
     raise ValueError("%s is not a JSON number" % name)
 
 
