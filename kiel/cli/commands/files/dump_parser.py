@@ -58,13 +58,14 @@ class DumpParser:
             if not line.strip():
                 continue
             try:
-                document = _document(to_bytes(line, self._encoding))
+                document, is_hand_written = _document(to_bytes(line, self._encoding))
                 attributes = Attributes(
                     _integer(document, "partition"),
                     _integer(document, "timestamp"),
                     _headers(document),
                     _types(document, "key_types"),
                     _types(document, "value_types"),
+                    is_hand_written,
                 )
                 rows.append((_data(document, "value"), _data(document, "key"), number, attributes))
             except Refused as error:
@@ -73,11 +74,10 @@ class DumpParser:
         return Records(values, keys, lines, refused, all_attributes)
 
 
-def _document(line: bytes) -> dict[str, Any]:
+def _document(line: bytes) -> tuple[dict[str, Any], bool]:
     try:
         document = loads_utf8(line)
-        if isinstance(document, dict):
-            _convert_to_dump(document, line)
+        is_hand_written = isinstance(document, dict) and _convert_to_dump(document, line)
     except (ValueError, RecursionError) as error:
         raise Refused("invalid JSON: %s" % error) from None
     # A missing value must not become a tombstone, which would delete the key.
@@ -86,19 +86,23 @@ def _document(line: bytes) -> dict[str, Any]:
     unknown = document.keys() - _DATA_FIELDS - _OTHER_FIELDS
     if unknown:
         raise Refused("--restore does not support the field %s" % shown(min(unknown)))
-    return document
+    return document, is_hand_written
 
 
-def _convert_to_dump(document: dict[str, Any], line: bytes) -> None:
-    """Replace an object of headers, and a key or value that is not a string, with a dump's spelling of them."""
+def _convert_to_dump(document: dict[str, Any], line: bytes) -> bool:
+    """Replace an object of headers, and a key or value that is not a string, with a dump's spelling of them.
+
+    Return whether there was such a key or value.
+    """
     names = [name for name in ("key", "value") if not isinstance(document.get(name), str | None)]
     has_header_object = isinstance(document.get("headers"), dict)
     if not (names or has_header_object):
-        return
+        return False
     texts = dict(_fields(line.decode("utf-8-sig")))
     document.update((name, texts[name]) for name in names)
     if has_header_object:
         document["headers"] = [{"name": name, "value": value} for name, value in _fields(str(texts["headers"]))]
+    return bool(names)
 
 
 def _fields(text: str) -> Iterator[tuple[str, str | None]]:

@@ -22,7 +22,8 @@ MAX_CLASSIFIED_CHARACTERS = 1024 * 1024
 class Attributes(NamedTuple):
     """A restored record's partition, timestamp and headers. None lets the producer choose.
 
-    ``key_types`` and ``value_types`` name the Avro types that its JSON does not reveal.
+    ``key_types`` and ``value_types`` name the Avro types that its JSON does not reveal. A record
+    ``is_hand_written`` if its key or value is JSON other than a string, which no dump has.
     """
 
     partition: int | None = None
@@ -30,6 +31,7 @@ class Attributes(NamedTuple):
     headers: Sequence[tuple[str, bytes | None]] = ()
     key_types: dict[str, str] | None = None
     value_types: dict[str, str] | None = None
+    is_hand_written: bool = False
 
 
 class Records(NamedTuple):

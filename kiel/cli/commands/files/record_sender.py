@@ -99,7 +99,7 @@ class RecordSender:
                 timestamp=copied_timestamp(timestamp),
                 headers=[*headers, *self._headers] or None,
             )
-            for value, key, (partition, timestamp, headers, _, _) in zip(records.values[span], keys, attributes)
+            for value, key, (partition, timestamp, headers, *_) in zip(records.values[span], keys, attributes)
         ]
         self._track(asyncio.gather(*futures, return_exceptions=True), self._handle_each, records.lines[span])
 
