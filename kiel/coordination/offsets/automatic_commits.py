@@ -85,7 +85,7 @@ class AutomaticCommits:
 
     def _commit(self, is_last: bool) -> Any:
         sender = self._offsets.sender
-        step = self._offsets.step
+        step = self._offsets.override
         yield from sender.await_ownership(is_last)
         # An override of commit_offsets() needs the usual lock for the inherited method.
         is_overridden = step.is_overridden

@@ -80,9 +80,11 @@ class FinalCommit:
         while True:
             committing = offsets.automatic.commit(is_last=True)
             try:
-                yield futures.within(deadline - clock.now(), committing) if offsets.step.is_overridden else committing
+                yield (
+                    futures.within(deadline - clock.now(), committing) if offsets.override.is_overridden else committing
+                )
             except gen.TimeoutError:
-                return sorted(set(tps).intersection(offsets.step.offsets()))
+                return sorted(set(tps).intersection(offsets.override.offsets()))
             left = sorted(filter(offsets.commits.is_left, tps))
             pause = group.tasks.backoff(attempt)
             attempt += 1

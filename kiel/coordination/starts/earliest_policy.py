@@ -102,7 +102,7 @@ class EarliestPolicy:
                 others += [(topic, each) for each in self._group.client.cluster.topics.get(topic, ())]
         errors: dict[str, KielError] = {}
         for some in chunks([tp for tp in others if tp not in uncommitted], PARTITIONS_PER_REQUEST):
-            fetched = yield self._group.offsets.fetch_once(some, for_metadata=True)
+            fetched = yield self._group.offsets.fetcher.fetch_once(some, for_metadata=True)
             yield futures.in_slices(self._note_commits(fetched, errors))
         return errors
 

@@ -104,7 +104,7 @@ class LatestPolicy:
         others: Fetched = {}
         wanted = [tp for tp in self._related_partitions(uncommitted) if tp not in fetched]
         for some in chunks(wanted, PARTITIONS_PER_REQUEST):
-            others.update((yield self._group.offsets.fetch_once(some, for_metadata=True)))
+            others.update((yield self._group.offsets.fetcher.fetch_once(some, for_metadata=True)))
         return (yield futures.in_slices(self._note_group_starts(fetched, others, begun)))
 
     def _related_partitions(self, uncommitted: list[TP]) -> Iterator[TP]:

@@ -174,7 +174,7 @@ class LatestStarts:
         rewinds = {}
         for tp in tps:
             start = self._starts.chosen(tp)
-            if start is None or self._resumes.get(tp) == start or self._group.offsets.has_committed(tp):
+            if start is None or self._resumes.get(tp) == start or self._group.offsets.commits.has_committed(tp):
                 continue
             self._resumes[tp] = start
             reader = self._assignment.reader(tp)

@@ -69,13 +69,13 @@ class StartPositions:
         """Position those of these readers that have no position, in the background."""
         added = set(readers) - self._looking_up
         self._looking_up |= added
-        finding = self._find(self._offsets.tenures([(each.topic, each.partition) for each in added]))
+        finding = self._find(self._offsets.commits.tenures([(each.topic, each.partition) for each in added]))
         finding.add_done_callback(lambda _: self._looking_up.difference_update(added))
         self._group.tasks.spawn(finding)
 
     def unpositioned(self, tps: Iterable[TP], tenures: Tenures) -> list[TP]:
         """Return those of `tps` that need a position, and that this member has owned throughout `tenures`."""
-        return [tp for tp in tps if self._offsets.stands(tp, tenures) and self._assignment.needs_position(tp)]
+        return [tp for tp in tps if self._offsets.commits.stands(tp, tenures) and self._assignment.needs_position(tp)]
 
     @gen.coroutine
     def _find(self, tenures: Tenures) -> Any:
@@ -112,7 +112,7 @@ class StartPositions:
         """Try once to position `tps`. Add those with a non-retriable error to `failed`."""
         if not tps:
             return
-        fetched = yield self._offsets.fetch_once(tps, for_start=True)
+        fetched = yield self._offsets.fetcher.fetch_once(tps, for_start=True)
         yield futures.in_slices(self._resume(tps, fetched, tenures, failed))
         uncommitted = [tp for tp in tps if fetched[tp] is None]
         policy = self._consumer.auto_offset_reset
@@ -204,7 +204,7 @@ class StartPositions:
             self._provisional.discard(tp)
             if reader is None or tp not in self._choices:
                 continue
-            if self._offsets.has_committed(tp):
+            if self._offsets.commits.has_committed(tp):
                 del self._choices[tp]
                 self._zookeeper_offsets.note_commit(tp)
             else:
@@ -227,13 +227,13 @@ class StartPositions:
             self._choices[tp] = _UNCHOSEN
             self._assignment.assigned_reader(tp).seek_by(None)
         if restarted:
-            self._group.tasks.spawn(self._find(self._offsets.tenures(restarted)))
+            self._group.tasks.spawn(self._find(self._offsets.commits.tenures(restarted)))
 
     def store(self, tps: Iterable[TP]) -> None:
         """Commit the starts of these assigned partitions, as far as they are known and not committed."""
         for tp in tps:
             offset = self.chosen(tp)
-            if offset is None or self._offsets.is_pending(tp) or self._offsets.has_committed(tp):
+            if offset is None or self._offsets.commits.is_left(tp) or self._offsets.commits.has_committed(tp):
                 continue
             reader = self._assignment.assigned_reader(tp)
             if reader.position == offset and not reader.progress.is_starting:
@@ -245,7 +245,7 @@ class StartPositions:
         """A lookup of `timestamp` has moved a partition to `offset`. `timestamp` is None for an out-of-range reset."""
         # The application may have committed during the first lookup, and the start must not replace that offset.
         is_first = timestamp is not None and tp in self._choices and self._choices[tp].offset is None
-        is_superseded = is_first and (self._offsets.has_committed(tp) or self._offsets.is_committing([tp]))
+        is_superseded = is_first and (self._offsets.commits.has_committed(tp) or self._offsets.explicit.running([tp]))
         if tp in self._choices or not self._group.used.includes(tp[0]):
             self._choices[tp] = _Choice(offset, self._consumer.cluster.topic_ids.get(tp[0]))
         self.latest.started(tp, offset, timestamp)
@@ -253,10 +253,10 @@ class StartPositions:
             self._commit_start(tp, offset, timestamp)
 
     def _commit_start(self, tp: TP, offset: int, timestamp: int | None) -> None:
-        is_first = tp in self._choices and not self._offsets.has_committed(tp)
+        is_first = tp in self._choices and not self._offsets.commits.has_committed(tp)
         if is_first and timestamp is not None and self._consumer.auto_offset_reset != "earliest":
             self.latest.ignored_offsets.check(tp, offset)
-        self._offsets.commit_start(tp, offset, is_first, is_reset=timestamp is None)
+        self._offsets.start_commits.commit(tp, offset, is_first, is_reset=timestamp is None)
 
     def chosen(self, tp: TP) -> int | None:
         """Return the offset at which this member started a partition that had no committed offset, or None."""

@@ -104,7 +104,7 @@ class SavedOffsets:
 
     def _last_commit(self, tp: TP) -> Committed | None:
         """A partition's start position stands in for a first commit that has not succeeded."""
-        committed = self._group.offsets.own(tp)
+        committed = self._group.offsets.commits.own(tp)
         if committed is not None:
             return committed._replace(metadata=committed.metadata or "")
         start = self._group.starts.chosen(tp) if self._group.used.includes(tp[0]) else None

@@ -14,6 +14,7 @@ from kiel.handlers.tracker.partition_state import Commit
 from kiel.runtime import clock, escaping, futures
 from kiel.runtime.stored_errors import reset_traceback
 from kiel.type_aliases import TP
+lazy from kiel.coordination.offsets.group_offsets import GroupOffsets
 
 log = escaping.logger(__name__)
 
@@ -52,6 +53,11 @@ class Committer:
         self._hurried = asyncio.Event()
         self._awaited = asyncio.Event()
 
+    @property
+    def _offsets(self) -> GroupOffsets:
+        """The consumer has them only once it is connected."""
+        return self._group.offsets
+
     def wake(self) -> None:
         """Signal that there may be something to commit."""
         self._changed.set()
@@ -87,7 +93,7 @@ class Committer:
                 self._changed.set()
                 self.shorten_interval()
                 await asyncio.sleep(RETRY_SECONDS)
-                if any(self._group.offsets.uncommitted_starts()):
+                if any(self._offsets.start_commits.uncommitted()):
                     self.hurry()
             committed()
             await futures.until_set(self._hurried, shortest)
@@ -117,7 +123,7 @@ class Committer:
             tp: self._metadata(tp, each.offset, commit_metadata.write(each, limit)) for tp, each in progress.items()
         }
         offsets = {tp: each.offset for tp, each in progress.items()}
-        await futures.shielded(self._group.offsets.commit(offsets, texts, LAST_SECONDS))
+        await futures.shielded(self._offsets.explicit.commit(offsets, texts, LAST_SECONDS))
 
     async def _commit(self) -> None:
         async with self._lock:
@@ -126,12 +132,12 @@ class Committer:
     def _pending(self) -> dict[TP, Commit]:
         unreadable = self._errors.unreadable()
         if unreadable:
-            self._group.offsets.exclude_unreadable(unreadable)
+            self._offsets.start_commits.exclude_unreadable(unreadable)
         return self._tracker.commits(unreadable)
 
     def _metadata(self, tp: TP, offset: int, text: str) -> str:
         """Return the metadata to send for the tracker's `text`. Finished records take precedence over the tags."""
-        return self._group.offsets.tagged(tp, offset, text, self._tracker.max_characters)
+        return self._offsets.metadata.tagged(tp, offset, text, self._tracker.max_characters)
 
     async def _commit_now(self) -> None:
         pending = self._pending()
@@ -144,7 +150,7 @@ class Committer:
         offsets = {tp: commit.offset for tp, commit in pending.items()}
         done: set[TP] = set()
         try:
-            await self._group.offsets.commit(offsets, texts, COMMIT_SECONDS, done)
+            await self._offsets.explicit.commit(offsets, texts, COMMIT_SECONDS, done)
         finally:
             # A failed partition does not block the others.
             self._confirm({tp: pending[tp] for tp in done}, texts)
@@ -152,7 +158,7 @@ class Committer:
             raise reset_traceback(error)
 
     def _confirm(self, pending: dict[TP, Commit], texts: dict[TP, str]) -> None:
-        refused = self._group.offsets.refused_metadata_length
+        refused = self._offsets.refused_metadata_length
         if refused is not None and refused <= self._tracker.max_characters:
             # The brokers' metadata limit is below the default, so the offset was committed without metadata.
             self._tracker.limit_metadata(max(refused // 2, min(refused - 1, SHORT_CHARACTERS)))
@@ -192,7 +198,7 @@ class TransactionalCommitter(Committer):
         await futures.shielded(asyncio.ensure_future(super()._commit()))
 
     async def _commit_now(self) -> None:
-        offsets = self._group.offsets
+        offsets = self._offsets
         pending: dict[TP, Commit] = {}
         sent: dict[TP, Commit] = {}
         tenures: dict[TP, int] = {}
@@ -200,7 +206,7 @@ class TransactionalCommitter(Committer):
         def make() -> dict[TP, Commit]:
             nonlocal pending, sent, tenures
             pending = self._pending()
-            tenures = offsets.tenures(pending)
+            tenures = offsets.commits.tenures(pending)
             sent = {tp: Commit(offset, self._metadata(tp, offset, text)) for tp, (offset, text) in pending.items()}
             if pending and not self._is_known:
                 tp = next(iter(pending))
@@ -217,12 +223,12 @@ class TransactionalCommitter(Committer):
                 if not self._lower_limit(max(len(commit.text) for commit in pending.values())):
                     raise
             finally:
-                offsets.end_transaction(pending)
+                offsets.refresh.end_transaction(pending)
         if pending:
             self._is_known = True
             self._refused_since = None
         commits = {tp: Committed(commit.offset, UNKNOWN, commit.text) for tp, commit in sent.items()}
-        offsets.transaction_committed(commits, stale={tp for tp in commits if not offsets.stands(tp, tenures)})
+        offsets.transaction_committed(commits, stale={tp for tp in commits if not offsets.commits.stands(tp, tenures)})
         for tp, commit in pending.items():
             self._tracker.confirm(tp, commit)
 

@@ -60,7 +60,8 @@ class PendingRewinds:
                 return
 
     async def _commit(self, targets: dict[TP, int]) -> None:
-        stored = await futures.shielded(self._group.offsets.fetch(set(targets), COMMIT_SECONDS))
+        offsets = self._group.offsets
+        stored = await futures.shielded(offsets.fetcher.fetch(set(targets), COMMIT_SECONDS))
         rewinds = {}
         for tp, target in targets.items():
             progress = _rewound(stored[tp], target)

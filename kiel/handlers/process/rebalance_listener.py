@@ -111,7 +111,8 @@ class RebalanceListener:
     async def _fetch_offsets(self, tps: set[TP]) -> dict[TP, Committed | None] | None:
         """Return None if the consumer closes while the coordinator is unavailable. close() waits for this call."""
         client = self._group.client
-        fetching = futures.keep_quiet(self._group.offsets.fetch(tps, client.api_timeout_ms / 1000.0))
+        offsets = self._group.offsets
+        fetching = futures.keep_quiet(offsets.fetcher.fetch(tps, client.api_timeout_ms / 1000.0))
         while not (fetching.done() or client.closing):
             await asyncio.wait([fetching], timeout=_CLOSE_SECONDS)
         if not fetching.done():

@@ -155,7 +155,7 @@ class RetryConsumer:
             await self._reader.connect()
         with needs_permission("Read", ", ".join(sorted({name for name, _ in new}))):
             led = await self._reader.with_leaders(new)
-            known = await futures.shielded(self._group.offsets.fetch(led, self._reader.api_timeout_ms / 1000.0))
+            known = await futures.shielded(self._group.offsets.fetcher.fetch(led, self._reader.api_timeout_ms / 1000.0))
             # The previous owner's last transaction was decided before its offsets could be fetched.
             extents = await self._reader.extents(led)
         redelivered = await self._redelivered({source: committed[source] for source, _ in new.values()})
@@ -209,7 +209,7 @@ class RetryConsumer:
     def _begin(self, tp: TP, source: TP, delay: int, offset: int, text: str, end: int) -> None:
         self._due_times[tp] = DueTimes(delay / 1000.0)
         self._due_times[tp].note_written(end, clock.now())
-        self._group.offsets.hold([tp])
+        self._group.offsets.commits.hold([tp])
         self._tracker.begin(tp, offset, text, end, source, delay)
         if tp[0] not in self._reading:
             reading = asyncio.create_task(self._read(tp[0]), eager_start=False)

@@ -19,8 +19,8 @@ def commit_twice(tracker, refused=None, vanished=lambda topic: None):
         sent.append(metadata)
 
     async def main():
-        offsets = SimpleNamespace(commit=commit, refused_metadata_length=refused)
-        offsets.tagged = lambda tp, offset, metadata, limit: metadata
+        offsets = SimpleNamespace(explicit=SimpleNamespace(commit=commit), refused_metadata_length=refused)
+        offsets.metadata = SimpleNamespace(tagged=lambda tp, offset, metadata, limit: metadata)
         group = SimpleNamespace(name="g", offsets=offsets, assignment=SimpleNamespace(vanished=vanished))
         context = SimpleNamespace(consumer=None, group=group, tracker=tracker, errors=SimpleNamespace(unreadable=set))
         for _ in range(2):
