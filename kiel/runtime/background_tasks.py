@@ -1,9 +1,10 @@
 """A client's background tasks and sleeps, which end when the client closes."""
 
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Protocol
 
+from tornado import gen
 lazy from tornado.concurrent import Future
 
 from kiel.exc import ClosedError
@@ -27,6 +28,7 @@ class BackgroundTasks:
         self._running: set[Future[Any]] = set()
         self._cancellable: set[Future[Any]] = set()
         self._closed = futures.Bell()
+        self._closers: list[Callable[[], Awaitable[None]]] = []
         self.has_closed = False
 
     def spawn(self, task: Future[Any]) -> None:
@@ -51,6 +53,13 @@ class BackgroundTasks:
             self.when_ended(task, self._cancellable.discard)
             if self.has_closed:
                 task.cancel()
+
+    def on_close(self, close: Callable[[], Awaitable[None]]) -> None:
+        """Have close() call `close` after its other work, and wait for it. This is for an internal client."""
+        if self.has_closed:
+            self.spawn(gen.convert_yielded(close()))
+        else:
+            self._closers.append(close)
 
     def _ended(self, task: Future[Any]) -> None:
         self._running.discard(task)
@@ -87,11 +96,13 @@ class BackgroundTasks:
         return backoff.delay(attempt, client.retry_backoff_ms, client.retry_backoff_max_ms, random.random()) / 1000.0
 
     def stop_sleeping(self) -> None:
-        """Wake all sleeping tasks and cancel the cancellable ones, because the client has closed."""
+        """The client has closed: wake the sleeping tasks, cancel the cancellable ones, and close internal clients."""
         self.has_closed = True
         for task in self._cancellable:
             task.cancel()
         self._closed.ring()
+        while self._closers:
+            self.on_close(self._closers.pop(0))
 
     def ended(self) -> Future[None]:
         """Return a Future that resolves when all running tasks have finished."""

@@ -3,8 +3,6 @@
 import asyncio
 from typing import Any
 
-from tornado import gen
-
 from kiel import compression, constants
 from kiel.clients.admin import Admin
 from kiel.clients.internal import internal_api
@@ -20,9 +18,6 @@ lazy from kiel.protocol.records.record_interface import Record
 lazy from kiel.runtime.background_tasks import BackgroundTasks
 
 log = escaping.logger(__name__)
-
-# close() ends this sleep.
-_IDLE_SECONDS = 3600.0
 
 
 class OutputProducer(Producer):
@@ -71,7 +66,7 @@ class DeadLetterWriter:
         self._dead_letters = DeadLetters(self._names, self._topics, writer="loop")
         # The record of an unfinished write is redelivered, so the process need not wait for it.
         internal_api.disable_exit_flush(producer)
-        tasks.spawn(self._close_with_consumer())
+        tasks.on_close(self._topics.close)
 
     def write(self, record: Record, error: BaseException, attempts: int) -> asyncio.Task[None]:
         """Make one attempt. The Task raises KielError on failure, and the consumer's close() cancels it."""
@@ -86,9 +81,3 @@ class DeadLetterWriter:
         self._topics.admin.check()
         await self._dead_letters.put(record, attempts, error)
         self._log.written(record, error)
-
-    @gen.coroutine
-    def _close_with_consumer(self) -> Any:
-        while not self._tasks.has_closed:
-            yield self._tasks.sleep_unless_closed(_IDLE_SECONDS)
-        yield self._topics.close()
