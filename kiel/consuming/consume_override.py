@@ -176,7 +176,7 @@ class ConsumeOverride:
             unstored = self._dropped.pop((reader.topic, reader.partition), None)
             if unstored is not None and reader.position == unstored.stored:
                 self._stored[reader.topic][reader.partition] = unstored.stored
-                self._assignment.seek(reader, unstored.acknowledged)
+                self._assignment.positions.seek(reader, unstored.acknowledged)
 
     def handed_over(self, tps: Iterable[TP]) -> None:
         """Other members commit these partitions from now on."""

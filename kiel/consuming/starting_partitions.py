@@ -65,7 +65,7 @@ class StartingPartitions:
                 self._assignment.fetcher.changed(reader)
             offset, timestamp = self._postponed.pop(reader, (-1, None))
             if reader.position == offset:
-                self._assignment.started((reader.topic, reader.partition), offset, timestamp)
+                self._assignment.positions.started((reader.topic, reader.partition), offset, timestamp)
         self._postponed = {each: self._postponed[each] for each in self.live(self._postponed)}
         self._assignment.fetcher.wake()
 

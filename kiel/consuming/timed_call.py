@@ -8,9 +8,10 @@ lazy from tornado.concurrent import Future
 from kiel.consuming.consume_call import ConsumeCall, ConsumeTimeout, StartUp
 from kiel.consuming.fetching.delivery import AWAIT_SECONDS
 from kiel.runtime import clock
-lazy from kiel.consuming.consume_call import PartitionSource, Wait
+lazy from kiel.consuming.consume_call import Wait
 lazy from kiel.consuming.consumer_interface import Consumer
 lazy from kiel.consuming.fetching.delivery import Delivery
+lazy from kiel.consuming.partition_source import PartitionSource
 lazy from kiel.consuming.starting_partitions import Start
 lazy from kiel.consuming.stop_condition import StopCondition
 

@@ -150,7 +150,7 @@ def test_starting_member_raises_no_error_for_an_earlier_deletion(kafka, topics, 
     yield until(lambda: name not in admin.topics_of(kafka.port), 60)
     consumer = yield grouped_consumer(kafka, name, running_zookeeper)
     deleted = []
-    internal_api.assignment(consumer).on_topic_deleted.append(lambda topic, _: deleted.append(topic))
+    internal_api.assignment(consumer).deleted.listeners.append(lambda topic, _: deleted.append(topic))
     yield until(lambda: name in deleted or name not in consumer.allocator.shared, 60)
     # If the removal came first, another member's stale list assigns the topic again.
     yield consumer.allocator.add_partitions({name: [0]})

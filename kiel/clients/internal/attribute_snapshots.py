@@ -7,8 +7,8 @@ from kiel import settings
 from kiel.exc import UsageError
 lazy from kiel.clients.consumer import BaseConsumer
 lazy from kiel.consuming.assignment import Assignment
-lazy from kiel.consuming.consume_call import PartitionSource
 lazy from kiel.consuming.consume_override import Positions
+lazy from kiel.consuming.partition_source import PartitionSource
 
 
 class Allocation(dict[Any, Any]):
@@ -149,7 +149,7 @@ class OffsetsAttribute:
     def view(self) -> _Offsets:
         """Return the positions. An override's loop over all partitions reuses one view, to take linear time."""
         assignment = self._assignment
-        assignment.report_cursors()
+        assignment.cursors.report()
         if assignment.consume_override.is_caller():
             positions = self._without_unfinished(self._positions(), assignment.fetcher.readers)
             assignment.consume_override.note_read(positions)

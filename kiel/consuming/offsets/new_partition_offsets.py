@@ -56,10 +56,10 @@ def begin(
     for tp in sorted(unpositioned().intersection(found)):
         result = found[tp]
         if result == EARLIEST:
-            assignment.start_by(tp, EARLIEST)
+            assignment.positions.start_by(tp, EARLIEST)
         elif not isinstance(result, KielError):
-            assignment.start_at(tp, result)
-            assignment.started(tp, result, since)
+            assignment.positions.start_at(tp, result)
+            assignment.positions.started(tp, result, since)
         elif not retriable_errors.passes(result):
             has_failed = True
             assignment.fail(tp, result)

@@ -8,7 +8,7 @@ lazy from tornado.concurrent import Future
 
 from kiel.runtime import escaping, futures
 from kiel.runtime.handover import Handover
-lazy from kiel.consuming.consume_call import PartitionSource
+lazy from kiel.consuming.partition_source import PartitionSource
 lazy from kiel.consuming.partitions.partition import PartitionReader
 lazy from kiel.runtime.background_tasks import BackgroundTasks
 
@@ -88,7 +88,7 @@ class PendingSeek:
         """Return False if the partition was revoked."""
         reader = self._assignment.reader((self.topic, partition))
         if reader is not None and reader is self._held.get(partition):
-            self._assignment.seek_after_lookup(reader, offset)
+            self._assignment.positions.seek_after_lookup(reader, offset)
         elif not self._source.seek_unassigned(self.topic, partition, offset):
             return False
         self._fetcher.reset_gaps.discard(self.topic, partition)

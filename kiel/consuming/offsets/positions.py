@@ -105,7 +105,7 @@ class Positions(object):
 
     def _start(self, reader, target, timestamp):
         reader.seek(target.offset, target.leader_epoch)
-        self._fetcher.assignment.started((reader.topic, reader.partition), target.offset, timestamp)
+        self._fetcher.assignment.positions.started((reader.topic, reader.partition), target.offset, timestamp)
 
     @gen.coroutine
     def check(self, readers):
@@ -191,7 +191,7 @@ class Positions(object):
                 reader.progress.note_out_of_range(position)
         else:
             log.warning("%s; resuming at the truncation offset", lost)
-            self._fetcher.assignment.resume_after_truncation((reader.topic, reader.partition), end, epoch)
+            self._fetcher.assignment.positions.resume_after_truncation((reader.topic, reader.partition), end, epoch)
 
     @gen.coroutine
     def out_of_range(self, broker_id, readers, is_replaced=False):

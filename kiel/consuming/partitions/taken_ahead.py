@@ -8,7 +8,7 @@ so another member delivers them.
 from collections.abc import Collection
 from typing import Any
 
-lazy from kiel.consuming.delivered_offsets import Runs
+lazy from kiel.consuming.offsets.delivered_offsets import Runs
 
 # {partition: offsets}
 type TakenAhead = dict[int, set[int]]

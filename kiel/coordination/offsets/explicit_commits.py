@@ -65,7 +65,7 @@ class ExplicitCommits:
         operation = "offset commit for group %s" % self._group.name
         began = clock.now()
         # Records that an iterator has already moved past were acknowledged before this request.
-        self._group.assignment.report_cursors()
+        self._group.assignment.cursors.report()
         tenures = self._commits.tenures(offsets)
         if is_automatic:
             numbers = self._commits.automatic_numbers(offsets)

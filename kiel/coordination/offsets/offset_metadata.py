@@ -29,7 +29,7 @@ class OffsetMetadata:
         """Return the commits of `offsets`, with the leader epochs that are known. None is the default metadata."""
         if metadata is None:
             metadata = self.default
-        epoch_before = self._group.assignment.epoch_before
+        epoch_before = self._group.assignment.positions.epoch_before
         texts = metadata if isinstance(metadata, dict) else self._by_partition(offsets, metadata)
         return {tp: Committed(offset, epoch_before(tp, offset), texts[tp]) for tp, offset in offsets.items()}
 

@@ -41,7 +41,7 @@ class StartCommits:
         if is_reset:
             # The application may have committed part of its unacknowledged batch.
             committed = self._commits.committed([tp]).get(tp, 0)
-            offset = min(offset, max(committed, self._assignment.committable_after_reset(tp, offset)))
+            offset = min(offset, max(committed, self._assignment.positions.committable_after_reset(tp, offset)))
         if self._group.autocommits:
             self._commits.acknowledge(tp, offset)
             self._offsets.automatic.commit_now(tp)

@@ -136,8 +136,8 @@ class LatestStarts:
         if reset is None or committed > reset.expired or reset.topic_id != self._consumer.cluster.topic_ids.get(tp[0]):
             return
         self._assignment.assigned_reader(tp).progress.note_reset(reset.expired, reset.offset)
-        self._assignment.start_at(tp, reset.offset)
-        self._assignment.started(tp, reset.offset, None)
+        self._assignment.positions.start_at(tp, reset.offset)
+        self._assignment.positions.started(tp, reset.offset, None)
 
     def report(self, tps: Iterable[TP]) -> None:
         """Warn about the records that were skipped before these partitions' topics were in use."""

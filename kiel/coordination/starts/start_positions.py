@@ -75,7 +75,11 @@ class StartPositions:
 
     def unpositioned(self, tps: Iterable[TP], tenures: Tenures) -> list[TP]:
         """Return those of `tps` that need a position, and that this member has owned throughout `tenures`."""
-        return [tp for tp in tps if self._offsets.commits.stands(tp, tenures) and self._assignment.needs_position(tp)]
+        return [
+            tp
+            for tp in tps
+            if self._offsets.commits.stands(tp, tenures) and self._assignment.positions.needs_position(tp)
+        ]
 
     @gen.coroutine
     def _find(self, tenures: Tenures) -> Any:
@@ -157,7 +161,7 @@ class StartPositions:
             # A subclass's determine_offsets() may keep or change the position, so it needs the real one.
             if not (reader.is_in_use or reader.progress.is_starting):
                 self._provisional.add(tp)
-                self._assignment.start_by(tp, EARLIEST)
+                self._assignment.positions.start_by(tp, EARLIEST)
             yield None
 
     def _require_seek(self, tps: list[TP]) -> None:
@@ -175,7 +179,7 @@ class StartPositions:
         for tp in self.in_turn(tps, tenures):
             result = found[tp]
             if isinstance(result, int) and result in (EARLIEST, LATEST):
-                self._assignment.start_by(tp, result)
+                self._assignment.positions.start_by(tp, result)
             elif not isinstance(result, KielError):
                 self._start_at(tp, result)
                 started.append(tp)
@@ -188,8 +192,8 @@ class StartPositions:
         yield started
 
     def _start_at(self, tp: TP, offset: int) -> None:
-        self._assignment.start_at(tp, offset)
-        self._assignment.started(tp, offset, LATEST)
+        self._assignment.positions.start_at(tp, offset)
+        self._assignment.positions.started(tp, offset, LATEST)
 
     def return_to(self, tp: TP, offset: int) -> None:
         """Start a partition that this member has owned before. ``chosen`` still returns its first start."""

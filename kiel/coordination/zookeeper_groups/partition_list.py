@@ -32,7 +32,7 @@ class PartitionList:
         self._removed_unseen: set[str] = set()  # those of them that this member has removed
         self._cluster.naming.group_topics = lambda: allocator.shared
         group.used.on_consume.append(self._request_if_unseen)
-        group.assignment.on_topic_deleted.append(self._topic_deleted)
+        group.assignment.deleted.listeners.append(self._topic_deleted)
         group.assignment.on_topic_recreated.append(self._topic_recreated)
 
     def subscribed(self) -> dict[str, list[int]]:
@@ -132,7 +132,7 @@ class PartitionList:
     def _topic_deleted(self, topic: str, _: Exception) -> None:
         """Do not report the deletion of a topic that this member has never seen."""
         if topic in self._unseen:
-            self._group.assignment.pop_deletion_error(topic)
+            self._group.assignment.deleted.pop_error(topic)
 
     def _topic_recreated(self, topic: str) -> None:
         if topic in self._cluster.topics:

@@ -133,7 +133,7 @@ class DeadLetterWrites:
         if error_of(hold.write.task) is None and self._may_pass(hold.reader, offset):
             hold.is_finished = True
             self._failures.add_rejected(is_dead_lettered=True)
-            self._assignment.seek(hold.reader, offset + 1)
+            self._assignment.positions.seek(hold.reader, offset + 1)
         hold.end()
 
     def _may_pass(self, reader: PartitionReader, offset: int) -> bool:

@@ -6,7 +6,7 @@ from typing import Any
 lazy from tornado.concurrent import Future
 
 from kiel.clients.internal import internal_api
-from kiel.consuming.consume_call import PartitionSource
+from kiel.consuming.partition_source import PartitionSource
 from kiel.coordination.skips.skip_requests import SkipRequests
 from kiel.exc import DeserializationError
 from kiel.handlers.failures.retry_topics import original

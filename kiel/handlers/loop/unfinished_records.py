@@ -7,7 +7,7 @@ finished them, as it does for a batch that the loop retries in place.
 
 from collections.abc import Iterator
 
-lazy from kiel.consuming.delivered_offsets import Runs
+lazy from kiel.consuming.offsets.delivered_offsets import Runs
 
 
 class UnfinishedRecords:

@@ -1,7 +1,7 @@
 """Commits the rewinds that ``process()`` has not applied when it stops reading their partitions.
 
 It applies a rewind when the first earlier record arrives, which a pause or a full buffer delays. Until then, the seek
-stays in ``Assignment.sought``. These commits only move progress back, but retention can still overtake one before the
+stays in ``positions.sought``. These commits only move progress back, but retention can still overtake one before the
 next owner fetches. That owner then resets the offset, and "latest" skips the whole backlog.
 
 When it applies a rewind, kiel cancels the partition's handlers. It handles the earlier unfinished records, and every
@@ -44,7 +44,7 @@ class PendingRewinds:
 
     async def commit(self, tps: Collection[TP]) -> None:
         """Call this after the last ordinary commit of these partitions."""
-        sought = self._assignment.sought
+        sought = self._assignment.positions.sought
         # The lookup of a log start offset can queue behind a fetch, which waits half of max_wait_time.
         seconds = COMMIT_SECONDS + self._group.client.max_wait_time / 2000.0
         # The application may seek again during a commit.
@@ -70,10 +70,10 @@ class PendingRewinds:
         if rewinds and self._assignment.out_of_range.value not in ("earliest", "nearest"):
             await self._discard_deleted(rewinds)
         # A later seek replaces this one.
-        rewinds = {tp: progress for tp, progress in rewinds.items() if tp not in self._assignment.sought}
+        rewinds = {tp: progress for tp, progress in rewinds.items() if tp not in self._assignment.positions.sought}
         for tp, progress in rewinds.items():
             if not self._group.client.closing and self._assignment.reader(tp) is not None:
-                self._assignment.rewind(tp, progress.offset)
+                self._assignment.positions.rewind(tp, progress.offset)
         if rewinds:
             await self._committer.commit_dropped(rewinds)
 

@@ -121,7 +121,7 @@ class RebalanceListener:
         return fetching.result() if fetching.done() else None
 
     def started(self, tp: TP, offset: int, timestamp: int | None) -> None:
-        """StartPositions has chosen an offset. This listens to ``Assignment.on_start``."""
+        """StartPositions has chosen an offset. This listens to ``Assignment.positions.on_start``."""
         if tp in self._sources:
             self._commit_start(tp)
             self._commit_backward_reset(tp)

@@ -194,7 +194,7 @@ class RecordFeeder:
     def _seek(self, tp: TP, offset: int) -> None:
         reader = self._group.assignment.reader(tp)
         if reader is not None and not self._consumer.closing:
-            self._group.assignment.rewind(tp, reader.progress.rewind_offset(offset))
+            self._group.assignment.positions.rewind(tp, reader.progress.rewind_offset(offset))
 
     def _can_begin(self, tp: TP) -> bool:
         """False if the partition is being revoked, or was revoked after its records were delivered."""
@@ -223,7 +223,7 @@ class RecordFeeder:
         """
         now = clock.now()
         if records and now < self._scanned_at + SCAN_SECONDS:
-            self._active.update(dict.fromkeys(self._group.assignment.sought))
+            self._active.update(dict.fromkeys(self._group.assignment.positions.sought))
             tps = [tp for tp in self._active if tp in self._context.sources]
         else:
             self._scanned_at = now
@@ -235,7 +235,7 @@ class RecordFeeder:
     def _is_idle(self, tp: TP) -> bool:
         assignment = self._group.assignment
         reader = assignment.reader(tp)
-        if reader is None or reader.position is None or tp in assignment.sought:
+        if reader is None or reader.position is None or tp in assignment.positions.sought:
             return False
         return self._tracker.is_idle_at(tp, reader.position)
 
@@ -253,7 +253,7 @@ class RecordFeeder:
             self.begin(tp, position)
         if position >= self._tracker.position(tp):
             # No rewind is pending.
-            assignment.sought.pop(tp, None)
+            assignment.positions.sought.pop(tp, None)
         self._tracker.passed(tp, position)
         offset = self._tracker.buffer.next_seek(self._tracker.partition(tp))
         if offset is not None:
@@ -281,7 +281,7 @@ class RecordFeeder:
 
     def rewind(self, offsets: dict[TP, int], is_in_doubt: bool = False) -> None:
         """Return the consumer to the application at `offsets`. With `is_in_doubt`, later ones may be committed."""
-        here = self._group.assignment.rewind_offsets(offsets)
+        here = self._group.assignment.positions.rewind_offsets(offsets)
         for tp in here:
             # The next process() must not repeat the records that this one has committed as finished.
             self._group.assignment.assigned_reader(tp).progress.forget_lost_records()
@@ -289,5 +289,5 @@ class RecordFeeder:
             self._group.ownership.seek_to_committed(here)
         else:
             for tp, offset in here.items():
-                self._group.assignment.rewind(tp, offset)
+                self._group.assignment.positions.rewind(tp, offset)
         self.resume()

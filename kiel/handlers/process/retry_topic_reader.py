@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from kiel.clients.consumer import BaseConsumer
-from kiel.consuming.consume_call import PartitionSource
+from kiel.consuming.partition_source import PartitionSource
 from kiel.groups.protocol import by_topic
 from kiel.metrics.expired_offsets import ExpiredOffsets
 from kiel.protocol.list_offsets import EARLIEST, LATEST
@@ -97,7 +97,7 @@ class RetryTopicReader(BaseConsumer):
             self._assignment.add(topic, partitions)
             self.set_paused(topic, partitions, False)
         for tp, offset in starts.items():
-            self._assignment.start_at(tp, offset)
+            self._assignment.positions.start_at(tp, offset)
 
     def set_paused(self, topic: str, partitions: list[int], is_paused: bool) -> None:
         """Like ``pause`` and ``resume``, but the reader may be closing."""

@@ -34,7 +34,7 @@ async def iterating(count, **options):
         try:
             iterator = consumer.records("t")
             assert await take(iterator, count) == list(range(count))
-            assert consumer._assignment.cursors, "the test must interrupt a cursor"
+            assert consumer._assignment.cursors.by_topic, "the test must interrupt a cursor"
             yield cluster, consumer, iterator
         finally:
             await consumer.close()
@@ -137,11 +137,11 @@ async def test_cursor_deserializes_each_record_once_and_few_ahead():
         return int(raw)
 
     async with iterating(10, deserializer=deserializer) as (_, consumer, iterator):
-        cursor = consumer._assignment.cursors["t"]
+        cursor = consumer._assignment.cursors.by_topic["t"]
         for offset in range(10, 300):
             assert await take(iterator, 1) == [offset]
             assert len(seen) <= offset + MAX_READ_AHEAD
-        assert consumer._assignment.cursors["t"] is cursor
+        assert consumer._assignment.cursors.by_topic["t"] is cursor
         assert seen == list(range(len(seen)))
         assert consumer.acknowledged == {"t": {0: 299}}
 

@@ -39,7 +39,7 @@ def test_close_during_a_timestamp_lookup_logs_no_error(caplog):
         yield consumer.consume("t", start=consumer.BEGINNING)
         consumer.should_stall = True
         # The fetcher resolves this timestamp, as it does for a partition whose leader was unavailable at the start.
-        consumer._fetcher.assignment.start_by(("t", 0), 1000)
+        consumer._fetcher.assignment.positions.start_by(("t", 0), 1000)
         yield until(lambda: consumer.is_stalled)
         yield consumer.close()
     assert errors_in(caplog) == []

@@ -439,7 +439,7 @@ def test_partitions_that_change_while_a_loop_sorts_them(monkeypatch, how):
                 consumer._assignment.add("t", [turn % 30])
             for _ in range(turn % 4):
                 yield gen.moment
-            consumer._assignment.start_by(tp, BEGINNING)
+            consumer._assignment.positions.start_by(tp, BEGINNING)
         assert sorted((yield gathered(consumer, "t", 30))) == list(range(30))
         yield consumer.close()
 
@@ -457,7 +457,7 @@ def test_the_end_of_a_partition_that_came_back():
         yield until(lambda: broker.seen("fetch")[-1].body.session_epoch > 1)
         consumer._assignment.drop([("t", 0)])
         consumer._assignment.add("t", [0])
-        consumer._assignment.start_at(("t", 0), 1)
+        consumer._assignment.positions.start_at(("t", 0), 1)
         yield until(lambda: consumer.lag("t") == {0: 0, 1: 0}, 3)
         yield consumer.close()
 
