@@ -28,17 +28,12 @@ class PartitionSource:
     """
 
     group: Any = None  # the GroupContext that commits its offsets
-    replayed_topic: str | None = None  # the topic whose replayed dead letters it reads
 
     def __init__(self, assignment: Assignment) -> None:
         self.assignment = assignment
         self.starvation = StarvationWarning(assignment.fetcher)
         self.early_seeks: dict[str, dict[int, int]] = {}
         self.redeliveries = LogOnce(log, INTERVAL_SECONDS)
-
-    def original(self, record: Any) -> Any:
-        """Return the raw Record that a raw one replays."""
-        return record
 
     @property
     def has_assignment(self) -> bool:

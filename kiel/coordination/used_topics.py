@@ -81,9 +81,9 @@ class UsedTopics:
         return [topic for topic in missing if topic not in only_matched]
 
     def is_requested(self, topic: str, since: float) -> bool:
-        """Whether the topic has a consume loop, a running call, or a call that has ended since that time."""
+        """Whether the engine reads the topic, or it has a running call, or one that has ended since that time."""
         assignment = self._group.assignment
-        if topic in assignment.loops or topic in assignment.calls:
+        if topic in assignment.engine.topics or topic in assignment.calls:
             return True
         ended_at = self.read_at.get(topic)
         return ended_at is not None and ended_at >= since

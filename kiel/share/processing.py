@@ -59,7 +59,8 @@ class ShareProcessing(BaseProcessing[ProcessingContext]):
         topics = failure_topics(self._client_settings)
         tracker = ShareRecordTracker(self._options, self._fetcher)
         durations = internal_api.durations(self._consumer)
-        return ProcessingContext(self._consumer, self._options, topics, durations, self._holds, tracker)
+        dead_letters = internal_api.dead_letters(self._consumer)
+        return ProcessingContext(self._consumer, self._options, topics, durations, self._holds, dead_letters, tracker)
 
     async def _prepare(self, context: ProcessingContext) -> None:
         await self._consumer.connect()
@@ -86,10 +87,11 @@ class ShareProcessing(BaseProcessing[ProcessingContext]):
             fetcher.release_all()
             member.poll_ended()
 
-    def drain(self, handler_deadline: float, deadline: float) -> asyncio.Future[None]:
+    def wind_down(self, handler_deadline: float, deadline: float) -> asyncio.Future[None]:
         """Stop processing. Return a Future that resolves when every record is acknowledged or released."""
         return futures.resolved(None) if self._runner is None else self._runner.drain(handler_deadline, deadline)
 
-    def release_topics(self, removed: set[str]) -> None:
+    def subscription_changed(self, removed: set[str]) -> None:
+        super().subscription_changed(removed)
         if self._runner is not None:
             self._runner.release_topics(removed)

@@ -21,12 +21,12 @@ class ShareReadiness(Readiness):
         self._fetcher = fetcher
 
     def _process_failure(self) -> Any:
-        return internal_api.processing_failure(self._consumer)
+        return internal_api.engine(self._consumer).failure
 
     def _is_starting(self) -> bool:
         consumer = self._consumer
-        is_left_to_process = internal_api.is_processing(consumer) and not internal_api.is_connected(consumer)
-        return is_left_to_process or super()._is_starting()
+        is_left_to_engine = internal_api.engine(consumer).is_exclusive and not internal_api.is_connected(consumer)
+        return is_left_to_engine or super()._is_starting()
 
     def _pending(self, scope: Scope) -> str | None:
         group = self._group
@@ -53,7 +53,7 @@ class ShareReadiness(Readiness):
     @property
     def _is_idle(self) -> bool:
         consumer = self._consumer
-        return internal_api.share_delivery(consumer).call is None and not internal_api.is_processing(consumer)
+        return internal_api.share_delivery(consumer).call is None and not internal_api.engine(consumer).is_exclusive
 
     def _prompt(self) -> None:
         member = self._group.member

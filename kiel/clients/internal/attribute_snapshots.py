@@ -158,7 +158,7 @@ class OffsetsAttribute:
             return self._view
         committable = self._source().committable()
         if committable is None:
-            positions = self._without_unfinished(self._positions(), assignment.loops)
+            positions = self._without_unfinished(self._positions(), assignment.engine.topics)
             if assignment.consume_override.is_installed:
                 self._exclude_untaken(positions)
             view = _Offsets(self, positions, _UNKNOWN)
@@ -183,7 +183,7 @@ class OffsetsAttribute:
         """A subclass of kiel 0.9 also commits after a batch, which must not pass the records to be redelivered."""
         assignment = self._assignment
         for topic, batch in assignment.batches.open.items():
-            if topic in assignment.loops:
+            if topic in assignment.engine.topics:
                 continue
             is_lost = batch.unread is not None or batch.task_failure is not None
             untaken = [0] if is_lost else list(batch.unreached())

@@ -121,8 +121,9 @@ class Subscriber:
         """Whether the caller may be a handler or a callback that a revocation waits for."""
         return False
 
-    def _check_topics(self, topics: Any) -> None:
+    def _check_topics(self: Any, topics: Any) -> None:
         """Raise ConfigurationError if this consumer cannot subscribe to these topics."""
+        self._engine.check_topics(topics)
 
     @gen.coroutine
     def _departure(self) -> Any:

@@ -26,15 +26,14 @@ def has_headers(client: Client) -> bool:
 
 
 class DeadLetterAccess:
-    """The consumer sets ``new_writer``, which takes the group and a name template or None.
+    """`new_writer` takes the group and a name template or None.
 
     ``own_group`` is that of a BaseConsumer subclass. ``templates`` is {topic: the `dead_letter_topic` of its loop}.
     """
 
-    new_writer: Callable[[str, str | None], Writer]
-
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, new_writer: Callable[[str, str | None], Writer]) -> None:
         self._client = client
+        self.new_writer = new_writer
         self._writers: dict[str | None, Writer] = {}  # by template
         self.templates: dict[str, str | None] = {}
         self._kept: dict[TP, tuple[Record, asyncio.Future[None]]] = {}

@@ -53,12 +53,12 @@ class PositionChanges:
         if tp != self._rewinding:
             offset = self._limit_seek(reader, offset)
             if reader.progress.is_starting:
-                # The application restores a stored offset, so process() must keep the finished records that follow it.
+                # The application restores a stored offset, so the engine keeps the finished records that follow it.
                 self.sought.pop(tp, None)
             elif offset != reader.position:
                 self._note_seek(reader, offset)
-            elif self._assignment.processor is not None:
-                # Nothing moves, and process() has no batch to end, so the prefetched records stay.
+            elif self._assignment.engine.tracks_offsets:
+                # Nothing moves, and the engine has no batch to end, so the prefetched records stay.
                 return
         self._move(reader, offset)
 
@@ -70,15 +70,15 @@ class PositionChanges:
         self._move(reader, offset)
 
     def _limit_seek(self, reader: PartitionReader, offset: int) -> int:
-        if self._assignment.processor is None or reader.position is None:
+        if reader.position is None:
             return offset
-        return self._assignment.processor.limit_seek((reader.topic, reader.partition), reader.position, offset)
+        return self._assignment.engine.limit_seek((reader.topic, reader.partition), reader.position, offset)
 
     def _note_seek(self, reader: PartitionReader, offset: int) -> None:
-        """``process()`` needs a forward seek only if it replaces a pending rewind."""
+        """An engine that tracks offsets needs a forward seek only if it replaces a pending rewind."""
         tp = reader.topic, reader.partition
         is_forward = reader.position is not None and offset >= reader.position
-        if self._assignment.processor is None or tp in self.sought or not is_forward:
+        if not self._assignment.engine.tracks_offsets or tp in self.sought or not is_forward:
             self.sought[tp] = offset
 
     def forget_passed_seeks(self) -> None:

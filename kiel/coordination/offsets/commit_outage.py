@@ -70,7 +70,7 @@ class CommitOutage:
         if self._seconds < WARN_AFTER_SECONDS:
             return
         self._commits.note_unanswered(now - self._seconds, self._tenures, error)
-        # process() has its own warning of failing commits.
-        if not self._has_warned and not self._group.is_processing:
+        # An engine that makes the commits has its own warning of failing commits.
+        if not self._has_warned and not self._group.assignment.engine.is_exclusive:
             self._has_warned = True
             log.warning(UNANSWERED, self._group.name, self._broker_id, self._seconds, error)

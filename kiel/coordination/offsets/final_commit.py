@@ -72,7 +72,7 @@ class FinalCommit:
                 group.log_once.warning("%s", offsets.sender.exit_error(left))
             return []
         if not group.autocommits:
-            if not group.is_processing:
+            if not group.assignment.engine.is_exclusive:
                 yield self.await_manual_commits(tps, seconds)
             return []
         deadline = clock.now() + seconds

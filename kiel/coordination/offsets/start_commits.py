@@ -121,7 +121,7 @@ class StartCommits:
         return (tp for tp in self._commits.urgent() if tp[0] not in gone and self._will_commit(tp))
 
     def _will_commit(self, tp: TP) -> bool:
-        if self._group.is_processing:
+        if self._assignment.engine.is_exclusive:
             return True
         if self._commits.refusal(tp) is not None:
             # A pattern may match a topic that was never meant for this group.

@@ -78,9 +78,7 @@ class StrandedRetryWarning:
         if isinstance(result, KielError):
             raise result
         unread = {topic for topic, _ in result.committed if DELAY.search(topic)}.difference(group.subscription.topics)
-        if group.assignment.processor is not None:
-            unread -= group.assignment.processor.retry_topics(unread)
-        unread -= {each.name for topic, each in group.assignment.replays.items() if topic in group.assignment.loops}
+        unread -= group.assignment.engine.side_topics_in(unread)
         offsets = {
             tp: committed.offset
             for tp, committed in result.committed.items()

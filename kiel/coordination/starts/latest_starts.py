@@ -154,8 +154,7 @@ class LatestStarts:
     def revoking(self, tp: TP, reader: PartitionReader) -> None:
         self._revoked.add(tp)
         acknowledged = self._assignment.batches.acknowledged.get(tp[0], {}).get(tp[1])
-        # process() acknowledges records before they are handled.
-        if acknowledged is not None and not self._group.is_processing:
+        if acknowledged is not None and not self._assignment.engine.acknowledges_early:
             self._resumes[tp] = reader.progress.rewind_offset(acknowledged)
 
     def note_assignment(self) -> None:

@@ -186,7 +186,7 @@ class UnreadPartitions:
         """Return the topics whose calls have stopped while others continued. PollTimer notices if all stop."""
         group = self._group
         read_at = {topic: time for topic, time in group.used.read_at.items() if time is not None}
-        if group.is_processing or not read_at:
+        if group.assignment.engine.is_exclusive or not read_at:
             return []
         limit = max(read_at.values()) - self._poll_seconds
         if None in read_at and read_at[None] >= limit:

@@ -2,6 +2,6 @@
 
 # Load this now, so that the first dead letter does not block the event loop.
 from kiel.handlers.failures import dead_letter_writer  # noqa: F401
-from kiel.handlers.loop.consume_loop import consume_until_closed
+from kiel.handlers.loop.entry_point import consume_until_closed
 
 __all__ = ["consume_until_closed"]

@@ -52,7 +52,7 @@ class DeadLetterWrites:
         self._io_loop = consumer.loop
         self._assignment = internal_api.assignment(consumer)
         self.fetcher = self._assignment.fetcher
-        self._dead_letters = self.fetcher.holds.dead_letters
+        self._dead_letters = internal_api.dead_letters(consumer)
         self._failures = failures
         self._state = state
         self.unfinished: _Write | None = None

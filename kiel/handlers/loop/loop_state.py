@@ -6,6 +6,9 @@ lazy from tornado.concurrent import Future
 
 from kiel.runtime import futures
 
+# How often a waiting loop checks for a new subscription, a rebalance or the end of a dead letter
+POLL_SECONDS = 0.1
+
 # A loop only moves down this list, and may skip phases.
 RUNNING = 0
 DRAINING = 1  # the running call finishes, and no other starts

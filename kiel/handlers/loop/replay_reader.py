@@ -5,7 +5,6 @@ from typing import Any
 
 lazy from tornado.concurrent import Future
 
-from kiel.clients.internal import internal_api
 from kiel.consuming.partition_source import PartitionSource
 from kiel.coordination.skips.skip_requests import SkipRequests
 from kiel.exc import DeserializationError
@@ -30,17 +29,17 @@ class ReplayReader(RetryTopicReader):
     def __init__(
         self, group: GroupContext, topic: str, is_owner: Callable[[TP], bool], on_batch_end: Callable[[], None]
     ) -> None:
-        member: Any = group.client
-        expired = group.assignment.fetcher.read_counts.expired
-        super().__init__(expired, lambda: member.closing, **internal_api.client_settings(member))
-        self._member: BaseConsumer[Any, Any] = member
-        self._source = self._replay_source = ReplaySource(self._assignment, group, topic, on_batch_end)
+        super().__init__(group)
+        self._source = self.source = ReplaySource(self._assignment, group, topic, on_batch_end)
         self._assignment.on_acknowledged.append(group.offsets.acknowledge)
         self._assignment.running_work = group.assignment.running_work
-        holds = self._fetcher.holds
-        holds.skip_requests = SkipRequests(group.name, self, self._tasks, self._assignment, is_owner)
-        holds.dead_letters.own_group = group.name
-        holds.dead_letters.new_writer = lambda *_: self._replay_source
+        self._fetcher.holds.skip_requests = SkipRequests(group.name, self, self._tasks, self._assignment, is_owner)
+        self._dead_letters.own_group = group.name
+        self._dead_letters.new_writer = lambda *_: self.source
+
+    def holds(self) -> dict[str, Any]:
+        """Return its part of the member's ``health()["held"]``."""
+        return self._fetcher.holds.health()
 
     def configure(self, wants_records: bool) -> None:
         """Deliver records as the member would."""
@@ -50,7 +49,7 @@ class ReplayReader(RetryTopicReader):
         self.max_decompressed_bytes = member.max_decompressed_bytes
         self.skipped = member.skipped
         # A loop omits a tombstone's value, and a Record that is None.
-        self._deserializers = _RestoringDeserializer(member, self._replay_source, None if wants_records else Record())
+        self._deserializers = _RestoringDeserializer(member, self.source, None if wants_records else Record())
         self.deserializer = self._deserializers.deserializer
         self.key_deserializer = self._deserializers.key_deserializer
 
@@ -59,14 +58,14 @@ class ReplaySource(PartitionSource):
     """Ties a ReplayReader to the member's group, and to the source topic."""
 
     group: GroupContext
-    replayed_topic: str
 
     def __init__(
         self, assignment: Assignment, group: GroupContext, topic: str, on_batch_end: Callable[[], None]
     ) -> None:
         super().__init__(assignment)
         self.group = group
-        self.replayed_topic = topic
+        self.topic = topic
+        self._dead_letters = group.assignment.dead_letters
         self._on_batch_end = on_batch_end
 
     def barrier(self) -> Future[None] | None:
@@ -80,7 +79,7 @@ class ReplaySource(PartitionSource):
 
     def restore(self, record: Record) -> Record | None:
         """Return the raw original of a replayed record, or None if that is for another topic or group."""
-        found = original(record, self.replayed_topic, self.group.name)
+        found = original(record, self.topic, self.group.name)
         return None if found is None else found.record
 
     def original(self, record: Record) -> Record:
@@ -88,7 +87,7 @@ class ReplaySource(PartitionSource):
 
     def write(self, record: Record, error: BaseException, attempts: int) -> Any:
         """A record that fails again returns to its own dead-letter topic, through the member's writer."""
-        return self.group.assignment.fetcher.holds.dead_letters.write(self.original(record), error, attempts)
+        return self._dead_letters.write(self.original(record), error, attempts)
 
 
 class _RestoringDeserializer(RecordDeserializer):

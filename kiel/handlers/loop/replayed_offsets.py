@@ -8,7 +8,7 @@ import bisect
 import collections
 from array import array
 
-lazy from kiel.consuming.consumer_interface import LoopBatch
+lazy from kiel.handlers.loop.loop_batch import LoopBatch
 
 # A worker may commit a record's offset until this many others have been replayed after it.
 MAX_RECORDS = 100000

@@ -2,12 +2,11 @@
 
 from asyncio import Future
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
 from kiel.cluster.client_interface import Client
 from kiel.producing.producer_interface import Producer
-from kiel.type_aliases import TP
 
 # -- consumers
 
@@ -26,35 +25,14 @@ class GroupClient(Client, Protocol):
     def subscribed(self) -> list[str]: ...
 
 
-class Consumer(Client, Protocol):
+class GroupConsumer(GroupClient, Protocol):
+    auto_commit_interval_ms: float
+    max_wait_time: float
     prefetch_bytes: int
+    rebalance_drain_ms: float
 
     def acknowledge(self, topic: str) -> None: ...
     def seek(self, topic: str, partition: int, offset: int) -> None: ...
-
-
-class GroupConsumer(GroupClient, Consumer, Protocol):
-    auto_commit_interval_ms: float
-    max_wait_time: float
-    rebalance_drain_ms: float
-
-
-class RetryTopicReader(Consumer, Protocol):
-    @property
-    def is_connected(self) -> bool: ...
-    @property
-    def on_topic_recreated(self) -> list[Callable[[str], Any]]: ...
-    def assign(self, starts: Mapping[TP, int]) -> None: ...
-    def forget(self, topic: str) -> None: ...
-    def unassign(self, tps: Iterable[TP]) -> None: ...
-    def consume_records(self, topic: str, *, max_records: int) -> Future[list[Any]]: ...
-    def pause(self, topic: str, partitions: list[int]) -> None: ...
-    def resume(self, topic: str, partitions: list[int]) -> None: ...
-    def position(self, topic: str, partition: int) -> int | None: ...
-    def end(self, tp: TP) -> int | None: ...
-    async def with_leaders(self, tps: Iterable[TP]) -> list[TP]: ...
-    async def extents(self, tps: Iterable[TP]) -> dict[TP, tuple[int, int]]: ...
-    def vanished(self, topic: str) -> bool: ...
 
 
 # -- the producer

@@ -23,6 +23,7 @@ from kiel.protocol.records import content_size
 from kiel.runtime import clock, futures
 from kiel.serde.record_deserializer import RecordDeserializer
 from kiel.type_aliases import TP
+lazy from kiel.consuming.fetching.dead_letter_access import DeadLetterAccess
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.commits import Committed
 lazy from kiel.handlers.process.client_interfaces import GroupClient, GroupConsumer
@@ -61,6 +62,7 @@ class ProcessingContext:
         topics: FailureProducer,
         durations: LatencyHistograms,
         holds: DeserializerHolds,
+        dead_letter_access: DeadLetterAccess,
         tracker: RecordTracker,
     ) -> None:
         self.consumer = consumer
@@ -69,6 +71,7 @@ class ProcessingContext:
         self.options = options
         self.topics = topics
         self.holds = holds
+        self.dead_letter_access = dead_letter_access
         self.tracker = tracker
         self.retries = RetryTopics(options.names, topics, options.retry_later, lambda: consumer.subscribed)
         self.on_error = failure_actions.check("on_error", consumer.on_error)
@@ -179,6 +182,8 @@ class GroupProcessingContext(ProcessingContext):
         is_transactional: bool,
     ) -> None:
         self.group = group
+        self.assignment = group.assignment
+        self.fetcher = group.assignment.fetcher
         self.is_transactional = is_transactional
         self.sources: dict[TP, Source] = {}
         self.key_of = _KEY_FUNCTIONS[options.ordering]
@@ -191,7 +196,9 @@ class GroupProcessingContext(ProcessingContext):
         tracker = RecordTracker(
             options.slots, options.max_attempts, options.new_schedule(), is_exact=is_transactional, buffer=buffer
         )
-        super().__init__(consumer, options, topics, durations, group.assignment.fetcher.holds, tracker)
+        super().__init__(
+            consumer, options, topics, durations, self.fetcher.holds, self.assignment.dead_letters, tracker
+        )
 
     def is_open(self, source: TP) -> bool:
         """A consumer group's partition must also be assigned and not paused, and the member's session valid."""
@@ -199,16 +206,16 @@ class GroupProcessingContext(ProcessingContext):
         return (
             super().is_open(source)
             and source in group.ownership.tps
-            and group.assignment.fetcher.may_deliver(source)
+            and self.fetcher.may_deliver(source)
             and group.member.is_session_valid(clock.now())
         )
 
     def is_bounded(self, source: TP) -> bool:
-        reader = self.group.assignment.reader(source)
+        reader = self.assignment.reader(source)
         return reader is not None and reader.limit is not None
 
     def track(self, work: asyncio.Future[Any], description: str) -> None:
-        self.group.assignment.running_work.track(work, description)
+        self.assignment.running_work.track(work, description)
 
     def _is_outage(self) -> bool:
         return super()._is_outage() or bool(self.group.member.in_doubt)

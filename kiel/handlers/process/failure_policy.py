@@ -80,7 +80,7 @@ class FailurePolicy:
         action = self._actions[setting] if delay is None else None
         if error is not None and action == RAISE:
             return self._end_with(task, error)
-        obstacle = self._context.holds.dead_letters.obstacle if action == DEAD_LETTER else None
+        obstacle = self._context.dead_letter_access.obstacle if action == DEAD_LETTER else None
         if error is not None and (action == HOLD or obstacle is not None):
             return self._hold(task, error, setting, obstacle)
         self._held.pop(task, None)
@@ -222,7 +222,8 @@ class FailurePolicy:
             if not task.partition.is_over:
                 topic, number = task.partition.source
                 self._tracker.note_retry((topic, number), task.key, delay, metadata.offset)
-                self.on_retry_stored((self._context.options.names.retry(topic, delay), number), metadata.offset)
+                names = self._context.options.names
+                self.on_retry_stored((names.retry(topic, delay), number), metadata.offset)
 
         await self._context.retries.put(task, delay, stored)
         if error is not None:

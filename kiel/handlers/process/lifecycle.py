@@ -1,24 +1,31 @@
 """The start-up and shutdown of ``process()``, for consumer groups and share groups."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
+from tornado import gen
+
 from kiel.clients.internal import internal_api
+from kiel.consuming.engine import Engine
+from kiel.consuming.fetching.deserializer_holds import held_counts
 from kiel.consuming.fetching.failure_actions import DEAD_LETTER
 from kiel.coordination import subscription
 from kiel.exc import ConfigurationError, KielError, NoBrokersError
 from kiel.handlers.failures.failure_producer import FailureProducer
+from kiel.handlers.process import probes
 from kiel.handlers.process.base_runner import INITIAL_HEALTH, BaseRunner
 from kiel.handlers.process.consumer_group_runner import wait_or_close
 from kiel.handlers.process.context import ProcessingContext
 from kiel.handlers.process.options import Options, check_handler
+from kiel.handlers.process.outcome import Outcome
 from kiel.handlers.process.record_feeder import RETRY_SECONDS
 from kiel.handlers.process.recurring_errors import is_retriable
 from kiel.runtime import clock, escaping, futures
 from kiel.runtime.log_once import WARN_AFTER_SECONDS, LogOnce
 from kiel.serde.serde_arguments import missing_entry
 lazy from kiel.clients.internal.internal_api import GroupClient
+lazy from kiel.type_aliases import TP
 
 log = escaping.logger(__name__)
 
@@ -100,20 +107,46 @@ class Preparation:
             self._repeating.cancel()
 
 
-class BaseProcessing[Context: ProcessingContext]:
+class BaseProcessing[Context: ProcessingContext](Engine):
     """One call of process(). A subclass creates the runner, and attaches it to its kind of consumer."""
 
+    is_exclusive = True
+    acknowledges_early = True
     group_kind: str  # for log messages
 
     def __init__(
         self, consumer: GroupClient, client_settings: dict[str, Any], handler: Callable[..., Any], options: Options
     ) -> None:
+        self._previous = internal_api.engine(consumer)
         self._consumer = consumer
         self._client_settings = client_settings
         self._handler = check_handler(handler, options.executor)
         self._options = options
         self._runner: BaseRunner | None = None
         self._preparation: Preparation | None = None
+
+    def start(self) -> asyncio.Future[None]:
+        """Replace the consumer's engine until the returned Future has ended."""
+        futures.require_event_loop()
+        self._previous.hand_over()
+        if self._previous.outcome is None:
+            self._previous.outcome = Outcome(internal_api.durations(self._consumer))
+        internal_api.set_engine(self._consumer, self)
+        self.before_start()
+        running: asyncio.Future[None] = gen.convert_yielded(self.run())
+        running.add_done_callback(self._ended)
+        return running
+
+    def _ended(self, running: asyncio.Future[None]) -> None:
+        outcome = self._previous.outcome
+        outcome.events.update(self.health()["events"])
+        error = None if running.cancelled() else running.exception()
+        outcome.failure = None if error is None else (error, clock.now())
+        internal_api.set_engine(self._consumer, self._previous)
+        self.after_end()
+        if error is not None:
+            # The application may await the Future much later.
+            log.error("%s %s: process() stopped with an error: %r", self.group_kind, self._consumer.group_name, error)
 
     def before_start(self) -> None:
         """Runs within the application's call of process(), whereas ``run`` starts in a later event-loop iteration."""
@@ -158,11 +191,11 @@ class BaseProcessing[Context: ProcessingContext]:
                 text = "cannot subscribe: %s. A running process() reads only the mapping that it started with"
                 raise ConfigurationError(text % error)
 
-    def subscription_changed(self) -> None:
+    def subscription_changed(self, removed: set[str]) -> None:
         if self._preparation is not None:
             self._preparation.repeat()
 
-    def handler_seconds_left(self) -> float:
+    def handler_seconds_left(self, drain_seconds: float) -> float:
         return self._options.timeout if self._runner is None else self._runner.handler_seconds_left()
 
     def drain_seconds_left(self) -> float:
@@ -172,9 +205,12 @@ class BaseProcessing[Context: ProcessingContext]:
     def is_caller(self) -> bool:
         return self._runner is not None and self._runner.is_caller
 
-    def until_closed(self, close: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
-        """Call `close`, and return what its caller may wait for."""
-        return close() if self._runner is None else self._runner.until_closed(close)
+    @property
+    def close_waits_for_caller(self) -> bool:
+        return self.is_caller
+
+    def close(self, close_consumer: Callable[[], asyncio.Future[None]]) -> asyncio.Future[None]:
+        return close_consumer() if self._runner is None else self._runner.until_closed(close_consumer)
 
     def health(self) -> dict[str, Any]:
         """Return the runner's status."""
@@ -193,7 +229,18 @@ class BaseProcessing[Context: ProcessingContext]:
         if retrying:
             found["retrying"] = retrying
 
-    def metrics(self, health: dict[str, Any], consumer_metrics: dict[str, Any]) -> dict[str, Any]:
+    def add_metrics(self, metrics: dict[str, Any]) -> None:
+        metrics["processing"] = self._metrics(self.health(), metrics)
+        metrics["held"] = held_counts(metrics["processing"].pop("held"), metrics["held"])
+        self._previous.add_metrics(metrics)
+
+    def problems(self, health: dict[str, Any], stuck_ms: float) -> Iterable[tuple[str, bool]]:
+        return probes.problems(health["processing"], stuck_ms)
+
+    def stall_positions(self, health: dict[str, Any]) -> dict[TP, object]:
+        return probes.positions(health["processing"])
+
+    def _metrics(self, health: dict[str, Any], consumer_metrics: dict[str, Any]) -> dict[str, Any]:
         """Return the part of ``metrics()["processing"]`` that derives from the runner's status."""
         partitions = {
             topic: {

@@ -41,6 +41,7 @@ class RebalanceListener:
     ) -> None:
         self._context = context
         self._group = context.group
+        self._assignment = context.assignment
         self._tracker = context.tracker
         self._sources = context.sources
         self._feeder = feeder
@@ -130,7 +131,7 @@ class RebalanceListener:
         """Commit a loaded partition's start position without waiting for a fetch, because it may be paused."""
         source = self._sources[tp]
         start = self._group.starts.chosen(tp)
-        reader = self._group.assignment.reader(tp)
+        reader = self._assignment.reader(tp)
         if source.state != LOADED or source.committed is not None or start is None:
             return
         if reader is None or reader.position is None or reader.progress.is_starting or not reader.is_in_use:
@@ -141,8 +142,8 @@ class RebalanceListener:
 
     def _commit_backward_reset(self, tp: TP) -> None:
         """Commit a reset to the end without waiting for a record. The next owner would skip to the offset beyond it."""
-        reader = self._group.assignment.reader(tp)
-        if self._group.assignment.out_of_range.value != "nearest" or self._sources[tp].state == LOADING:
+        reader = self._assignment.reader(tp)
+        if self._assignment.out_of_range.value != "nearest" or self._sources[tp].state == LOADING:
             return
         if reader is not None and reader.progress.is_at_backward_reset:
             self._feeder.move_back(tp, reader.position)
@@ -209,11 +210,12 @@ class RebalanceListener:
         """
         sources = {tp: source for tp, source in self._sources.items() if tp[0] == topic and source.state != LOADING}
         self.abandon(sources, TOPIC_CHANGED)
+        cluster = self._group.client.cluster
         for tp, source in sources.items():
             source.state = LOADED
             source.committed = None
             # Brokers reject commits for partitions that the new topic does not have.
-            if tp[1] in self._group.client.cluster.topics.get(topic, ()):
+            if tp[1] in cluster.topics.get(topic, ()):
                 self._feeder.begin(tp, 0)
         self._context.start_soon()
 

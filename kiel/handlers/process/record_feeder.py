@@ -81,6 +81,7 @@ class RecordFeeder:
         self._context = context
         self._consumer = context.consumer
         self._group = context.group
+        self._assignment = context.assignment
         self._tracker = context.tracker
         self._capacity = context.capacity
         # An incomplete batch waits until the buffer is full, so reading must not wait until it is half empty.
@@ -124,7 +125,7 @@ class RecordFeeder:
         return await taking
 
     def _failed(self, error: KielError) -> float:
-        topic, last = self._group.assignment.fetcher.last_error
+        topic, last = self._assignment.fetcher.last_error
         if error is not last:
             return retry_or_raise(self._context.errors, error, None)
         if getattr(error, "name", None) == "TOPIC_AUTHORIZATION_FAILED" and self._can_do_without(topic):
@@ -192,9 +193,9 @@ class RecordFeeder:
         return None if source is None else source.state
 
     def _seek(self, tp: TP, offset: int) -> None:
-        reader = self._group.assignment.reader(tp)
+        reader = self._assignment.reader(tp)
         if reader is not None and not self._consumer.closing:
-            self._group.assignment.positions.rewind(tp, reader.progress.rewind_offset(offset))
+            self._assignment.positions.rewind(tp, reader.progress.rewind_offset(offset))
 
     def _can_begin(self, tp: TP) -> bool:
         """False if the partition is being revoked, or was revoked after its records were delivered."""
@@ -208,7 +209,7 @@ class RecordFeeder:
         source.state = STARTED
         source.committed = None
         text = ""
-        reader = self._group.assignment.reader(tp)
+        reader = self._assignment.reader(tp)
         is_same_log = reader is None or not reader.progress.has_lost_records
         if known is not None and known.offset <= offset and is_same_log:
             offset = known.offset
@@ -223,7 +224,7 @@ class RecordFeeder:
         """
         now = clock.now()
         if records and now < self._scanned_at + SCAN_SECONDS:
-            self._active.update(dict.fromkeys(self._group.assignment.positions.sought))
+            self._active.update(dict.fromkeys(self._assignment.positions.sought))
             tps = [tp for tp in self._active if tp in self._context.sources]
         else:
             self._scanned_at = now
@@ -233,14 +234,14 @@ class RecordFeeder:
             self._follow_partition(tp)
 
     def _is_idle(self, tp: TP) -> bool:
-        assignment = self._group.assignment
+        assignment = self._assignment
         reader = assignment.reader(tp)
         if reader is None or reader.position is None or tp in assignment.positions.sought:
             return False
         return self._tracker.is_idle_at(tp, reader.position)
 
     def _follow_partition(self, tp: TP) -> None:
-        assignment = self._group.assignment
+        assignment = self._assignment
         reader = assignment.reader(tp)
         if self._consumer.closing or reader is None:
             return
@@ -264,7 +265,7 @@ class RecordFeeder:
     def _throttle(self, tp: TP) -> None:
         if not self._consumer.closing:
             self._throttled.add(tp)
-            self._group.assignment.throttle(tp, True)
+            self._assignment.throttle(tp, True)
 
     def resume_ready(self) -> None:
         """Resume the throttled partitions that have buffer space again."""
@@ -277,17 +278,17 @@ class RecordFeeder:
         for tp in list(self._throttled if tps is None else self._throttled.intersection(tps)):
             self._throttled.discard(tp)
             if not self._consumer.closing:
-                self._group.assignment.throttle(tp, False)
+                self._assignment.throttle(tp, False)
 
     def rewind(self, offsets: dict[TP, int], is_in_doubt: bool = False) -> None:
         """Return the consumer to the application at `offsets`. With `is_in_doubt`, later ones may be committed."""
-        here = self._group.assignment.positions.rewind_offsets(offsets)
+        here = self._assignment.positions.rewind_offsets(offsets)
         for tp in here:
             # The next process() must not repeat the records that this one has committed as finished.
-            self._group.assignment.assigned_reader(tp).progress.forget_lost_records()
+            self._assignment.assigned_reader(tp).progress.forget_lost_records()
         if is_in_doubt:
             self._group.ownership.seek_to_committed(here)
         else:
             for tp, offset in here.items():
-                self._group.assignment.positions.rewind(tp, offset)
+                self._assignment.positions.rewind(tp, offset)
         self.resume()

@@ -5,6 +5,7 @@ import itertools
 import operator
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any
 
 from tornado.ioloop import IOLoop
 
@@ -22,7 +23,7 @@ from kiel.protocol.records import content_size
 from kiel.runtime import clock, escaping, futures
 from kiel.type_aliases import TP
 lazy from kiel.coordination.offsets.commits import Committed
-lazy from kiel.handlers.process.client_interfaces import RetryTopicReader
+lazy from kiel.handlers.process.retry_topic_reader import RetryTopicReader
 lazy from kiel.protocol.records.record_interface import Record
 
 log = escaping.logger(__name__)
@@ -56,6 +57,8 @@ class RetryConsumer:
         self._group = context.group
         self._tracker = context.tracker
         self._loop = context.loop
+        self._admin = context.topics.admin
+        self._expired = context.fetcher.read_counts.expired
         self._reader = reader
         self._on_deleted = on_deleted
         self._reading: dict[str, asyncio.Future[None]] = {}
@@ -73,8 +76,7 @@ class RetryConsumer:
         self._wakeup: asyncio.Future[None] = self._loop.create_future()
         # It may fail before `run` awaits it.
         self._failed: asyncio.Future[None] = futures.keep_quiet(self._loop.create_future())
-        # The reader reports this while it iterates over its partitions.
-        reader.on_topic_recreated.append(lambda name: self._loop.call_soon(self._topic_recreated, name))
+        reader.on_topic_recreated(self._topic_recreated)
 
     async def run(self) -> None:
         """Watch for new and deleted retry topics, and refresh their offsets. Raises non-retriable read errors."""
@@ -104,7 +106,7 @@ class RetryConsumer:
             text = "group %s: retry topic %s was deleted; any records that were waiting in it are lost"
             log.warning(text, self._group.name, name)
             # The next discovery must create it again: keys lose their order while nothing reads it.
-            self._context.topics.admin.forget(name)
+            self._admin.forget(name)
         if tps:
             self._deleted.update({tp: self._tracker.source_of(tp) for tp in tps})
             self._on_deleted(tps)
@@ -151,23 +153,18 @@ class RetryConsumer:
         }
         if not new:
             return set()
-        if not self._reader.is_connected:
-            await self._reader.connect()
         with needs_permission("Read", ", ".join(sorted({name for name, _ in new}))):
-            led = await self._reader.with_leaders(new)
-            known = await futures.shielded(self._group.offsets.fetcher.fetch(led, self._reader.api_timeout_ms / 1000.0))
-            # The previous owner's last transaction was decided before its offsets could be fetched.
-            extents = await self._reader.extents(led)
+            found = await self._reader.committed_and_extents(new)
         redelivered = await self._redelivered({source: committed[source] for source, _ in new.values()})
-        for some in chunks(list(extents), PARTITIONS_PER_STEP):
+        for some in chunks(list(found), PARTITIONS_PER_STEP):
             await asyncio.sleep(0)
             starts = {}
             for tp in some:
                 source, delay = new[tp]
                 if not self._context.is_owned(source) or source not in redelivered or tp in self._due_times:
                     continue
-                first, end = extents[tp]
-                starts[tp], text = self._start_of(tp, None if self._recreated.pop(tp, None) else known[tp], first, end)
+                own_commit, first, end = found[tp]
+                starts[tp], text = self._start_of(tp, None if self._recreated.pop(tp, None) else own_commit, first, end)
                 self._begin(tp, source, delay, starts[tp], text, end)
                 if starts[tp] < end and (delay or redelivered[source]):
                     source_commit = committed[source]
@@ -176,7 +173,7 @@ class RetryConsumer:
                         source[0], self._group.name, end, start, redelivered[source], self._context.key_of
                     )
             self._reader.assign(starts)
-        return {source for tp, (source, _) in new.items() if tp not in extents or source not in redelivered}
+        return {source for tp, (source, _) in new.items() if tp not in found or source not in redelivered}
 
     async def _redelivered(self, committed: Mapping[TP, Committed | None]) -> dict[TP, range]:
         """Return the offsets that each source partition redelivers after a reset. Omit it if that is not known yet."""
@@ -196,7 +193,7 @@ class RetryConsumer:
             text = "group %s: up to %d records in retry topic %s[%d] expired or were deleted before their retry "
             text += "(offsets %d to %d); raise the topic's retention.ms"
             log.warning(text, self._group.name, first - offset, *tp, offset, first - 1)
-            self._group.assignment.fetcher.read_counts.expired.add(*tp, offset, first)
+            self._expired.add(*tp, offset, first)
         return (offset, committed.metadata or "") if committed is not None and first <= offset <= end else (first, "")
 
     def warn_if_stranded(self) -> None:
@@ -209,7 +206,8 @@ class RetryConsumer:
     def _begin(self, tp: TP, source: TP, delay: int, offset: int, text: str, end: int) -> None:
         self._due_times[tp] = DueTimes(delay / 1000.0)
         self._due_times[tp].note_written(end, clock.now())
-        self._group.offsets.commits.hold([tp])
+        commits = self._group.offsets.commits
+        commits.hold([tp])
         self._tracker.begin(tp, offset, text, end, source, delay)
         if tp[0] not in self._reading:
             reading = asyncio.create_task(self._read(tp[0]), eager_start=False)
@@ -221,7 +219,6 @@ class RetryConsumer:
         gone = [tp for tp in tps if tp in self._due_times]
         if gone:
             # Otherwise the consumer may never have connected.
-            self._group.offsets.release(gone)
             self._reader.unassign(gone)
         self._due.drop(gone)
         for tp in gone:
@@ -253,7 +250,7 @@ class RetryConsumer:
             self._due_times[tp].note_written(offset + 1, clock.now())
 
     async def _read(self, name: str) -> None:
-        def read() -> asyncio.Future[list[Record]]:
+        def read() -> asyncio.Future[list[Any]]:
             return self._reader.consume_records(name, max_records=self._limit(name))
 
         def failed(error: KielError) -> float:

@@ -1,15 +1,18 @@
-"""A consumer with manually assigned partitions and offsets, used for retry topics."""
+"""Reads and commits the partitions of retry and replay topics that follow a group member's assignment."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
 from kiel.clients.consumer import BaseConsumer
+from kiel.clients.internal import internal_api
 from kiel.consuming.partition_source import PartitionSource
 from kiel.groups.protocol import by_topic
-from kiel.metrics.expired_offsets import ExpiredOffsets
 from kiel.protocol.list_offsets import EARLIEST, LATEST
+from kiel.runtime import futures
 from kiel.type_aliases import TP
+lazy from kiel.coordination.group_context import GroupContext
+lazy from kiel.coordination.offsets.commits import Committed
 
 # Retry topics have little traffic, and their records may stay buffered for a long time.
 PREFETCH_BYTES = 4 * 1024 * 1024
@@ -26,34 +29,38 @@ class RetryTopicReader(BaseConsumer):
 
     It resets to "earliest" whatever the group's policy is. A record's source offset is committed once the record is in
     a retry topic, so a reset to the end of a truncated or recreated one would lose it.
-
-    :param expired: the group member's counter of expired offsets
-    :param is_member_closing: returns whether the group member is closing
     """
 
-    def __init__(self, expired: ExpiredOffsets, is_member_closing: Callable[[], bool], **client_settings: Any) -> None:
+    def __init__(self, group: GroupContext) -> None:
+        member: Any = group.client
         super().__init__(
             deserializer=bytes,
             auto_offset_reset="earliest",
             prefetch_bytes=PREFETCH_BYTES,
             isolation_level="read_committed",
-            **client_settings,
+            **internal_api.client_settings(member),
         )
         self._source = PartitionSource(self._assignment)
-        self._fetcher.read_counts.expired = expired
-        self._is_member_closing = is_member_closing
+        self._member: BaseConsumer[Any, Any] = member
+        self._group = group
+        member_counts = group.assignment.fetcher.read_counts
+        self._fetcher.read_counts.expired = member_counts.expired
 
-    @property
-    def is_connected(self) -> bool:
-        return bool(self._is_connected)
+    def on_topic_recreated(self, callback: Callable[[str], None]) -> None:
+        """Pass the name of a topic whose id has changed, once the reader has stopped iterating over its partitions."""
+        self._assignment.on_topic_recreated.append(lambda name: self.loop.add_callback(callback, name))
 
-    @property
-    def on_topic_recreated(self) -> list[Callable[[str], None]]:
-        """Callbacks that receive the name of a topic whose id has changed."""
-        callbacks: list[Callable[[str], None]] = self._assignment.on_topic_recreated
-        return callbacks
+    async def committed_and_extents(self, tps: Iterable[TP]) -> dict[TP, tuple[Committed | None, int, int]]:
+        """Return {tp: (the group's commit, start offset, high watermark)} for the partitions that have a leader."""
+        if not self._is_connected:
+            await self.connect()
+        led = await self._with_leaders(tps)
+        offsets = self._group.offsets
+        committed = await futures.shielded(offsets.fetcher.fetch(led, self.api_timeout_ms / 1000.0))
+        # The ends are looked up last, so they include whatever the previous owner has committed.
+        return {tp: (committed[tp], *extent) for tp, extent in (await self.extents(led)).items()}
 
-    async def with_leaders(self, tps: Iterable[TP]) -> list[TP]:
+    async def _with_leaders(self, tps: Iterable[TP]) -> list[TP]:
         """Return those of the partitions that have a leader."""
         wanted = list(tps)
         for topic in {topic for topic, _ in wanted}:
@@ -65,7 +72,7 @@ class RetryTopicReader(BaseConsumer):
 
         The last stable offset would omit a committed transaction whose marker has not arrived yet.
         """
-        existing = await self.with_leaders(tps)
+        existing = await self._with_leaders(tps)
         # Nothing is read beyond these ends until this member writes there, and an isolated leader's are too low.
         await self._confirm_leaders(existing)
         first = await self._find_offsets(dict.fromkeys(existing, EARLIEST), in_part=True)
@@ -79,7 +86,7 @@ class RetryTopicReader(BaseConsumer):
         confirming = asyncio.gather(*(self.cluster.isolation.confirm_leader(each, topics) for each in leaders))
         while not confirming.done():
             await asyncio.wait([confirming], timeout=_CLOSE_CHECK_SECONDS)
-            if self._is_member_closing():
+            if self._member.closing:
                 return
         confirming.result()
 
@@ -112,8 +119,9 @@ class RetryTopicReader(BaseConsumer):
         """Whether the topic has been missing from the metadata long enough to count as deleted."""
         return self._assignment.vanished(topic) is not None
 
-    def unassign(self, tps: Iterable[TP]) -> None:
-        """Stop reading these partitions."""
+    def unassign(self, tps: Collection[TP]) -> None:
+        """Stop reading and committing these partitions."""
+        self._group.offsets.release(tps)
         self._assignment.drop(tps)
 
     def forget(self, topic: str) -> None:

@@ -6,7 +6,7 @@ import tracemalloc
 from types import SimpleNamespace
 
 import kiel
-from kiel.handlers.loop import replayed_offsets, replays
+from kiel.handlers.loop import replay_discovery, replayed_offsets
 from kiel.handlers.process.retry_topic_reader import PARTITIONS_PER_STEP
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import member_of
@@ -44,7 +44,7 @@ async def test_replay_partitions_start_over_several_event_loop_iterations(kiel_c
     counts = {0}
     while max(counts) < PARTITIONS:
         await asyncio.sleep(0 if max(counts) else 0.001)
-        reader = consumer._assignment.replays["t"].reader
+        reader = consumer._engine.replays["t"].reader
         counts.add(0 if reader is None else len(reader.allocation[REPLAYS]))
     assert len(counts) > 2
     await consumer.close()
@@ -62,7 +62,7 @@ async def test_pausing_one_partition_does_not_visit_the_others(kiel_cluster):
 
 @async_test
 async def test_member_with_dead_letters_looks_up_only_the_replay_topic(kiel_cluster, monkeypatch):
-    monkeypatch.setattr(replays, "CHECK_SECONDS", 0.2)
+    monkeypatch.setattr(replay_discovery, "CHECK_SECONDS", 0.2)
     kiel_cluster.create_topic("t", 1)
     kiel_cluster.create_topic("dlq.g.t", 1)
     consumer = await member_of(kiel_cluster)

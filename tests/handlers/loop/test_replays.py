@@ -8,7 +8,7 @@ import pytest
 
 import kiel
 from kiel.cli.commands.records import replay_readers
-from kiel.handlers.loop import replays
+from kiel.handlers.loop import replay_discovery
 from kiel.handlers.process import retry_consumer
 from kiel.web import check_health
 from tests.support.asyncio_loop import async_test
@@ -70,7 +70,7 @@ class Service:
 
 @pytest.fixture(autouse=True)
 def short_waits(monkeypatch):
-    monkeypatch.setattr(replays, "CHECK_SECONDS", 0.2)
+    monkeypatch.setattr(replay_discovery, "CHECK_SECONDS", 0.2)
     monkeypatch.setattr(retry_consumer, "CHECK_SECONDS", 0.2)
 
 
