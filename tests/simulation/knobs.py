@@ -23,9 +23,7 @@ KNOBS = {
     "kiel.handlers.process.consumer_group_runner": dict(BLOCKED_WARNING_SECONDS=1),
     "kiel.handlers.process.context": dict(MIN_BUFFERED_RECORDS=8),
     "kiel.handlers.failures.events": dict(MAX_PENDING_EVENTS=2),
-    "kiel.handlers.process.retry_consumer": dict(
-        READ_RECORDS=2, SCAN_RECORDS=3, SCAN_SECONDS=0, PARTITIONS_PER_ITERATION=1
-    ),
+    "kiel.handlers.process.retry_consumer": dict(READ_RECORDS=2, SCAN_RECORDS=3, SCAN_SECONDS=0, PARTITIONS_PER_STEP=1),
     "kiel.producing.batch": dict(RECORDS_PER_STEP=2),
     "kiel.producing.written_batch_search": dict(FETCH_BYTES=100),
     "kiel.producing.outcomes": dict(_FUTURES_PER_STEP=1),
