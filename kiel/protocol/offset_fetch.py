@@ -5,7 +5,7 @@ Version 0 reads them from ZooKeeper, the others from Kafka. From version 10 on t
 from typing import TYPE_CHECKING
 
 from kiel.exc import ProtocolError
-from kiel.protocol import topic_ids
+from kiel.protocol import errors, topic_ids
 from kiel.protocol.primitives import Array, Boolean, Int16, Int32, Int64, Nullable, String, Uuid
 from kiel.protocol.schema import Field, Request, Response, Struct
 
@@ -50,6 +50,12 @@ class OffsetFetchResponseGroup(Struct):
         Field("topics", Array(OffsetFetchResponseTopic)),
         Field("error_code", Int16),
     )
+
+    @property
+    def is_unknown(self) -> bool:
+        """Some brokers report GROUP_ID_NOT_FOUND for a group without offsets, for which Apache Kafka lists none."""
+        codes = [each.error_code for topic in self.topics for each in topic.partitions]
+        return errors.named("GROUP_ID_NOT_FOUND").code in (self.error_code, *codes)
 
 
 class OffsetFetchResponse(Response):

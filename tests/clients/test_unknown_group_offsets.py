@@ -54,3 +54,11 @@ async def test_first_pause_reaches_a_member_which_restores_a_deleted_marker(clus
         assert await admin.resume_group("g")
         assert list(await until(lambda: member.consume("t"))) == [1]
     logbook.expect("group g is paused")
+
+
+@pytest.mark.parametrize("version", [1, 9])
+@async_test
+async def test_consumer_that_does_not_join_starts_an_unknown_group(cluster, version):
+    cluster.set_api_versions("offset_fetch", version, version)
+    async with kiel.ManagedConsumer(cluster.brokers, "g", partitions={"t": [0]}) as worker:
+        assert list(await until(lambda: worker.consume("t"))) == [1]

@@ -26,9 +26,6 @@ lazy from kiel.type_aliases import TP
 # The topic was deleted, or Kafka 0.9 has no offset for the partition.
 _UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
 
-# Some brokers report this for a group id without offsets, for which Apache Kafka lists none.
-_NO_GROUP = errors.named("GROUP_ID_NOT_FOUND").code
-
 
 class HasCluster(Protocol):
     @property
@@ -107,7 +104,7 @@ class CoordinatorChannel:
         group = (yield self.send(OffsetFetchRequest(groups=groups, require_stable=require_stable))).group(self.group_id)
         entries = [(topic.name, each) for topic in group.topics for each in topic.partitions]
         codes = [each.error_code for _, each in entries]
-        if _NO_GROUP in (group.error_code, *codes):
+        if group.is_unknown:
             return {}
         self.raise_first([group.error_code])
         if all(codes):
