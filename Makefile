@@ -82,7 +82,7 @@ test-installed: $(TOOLS)/stamp
 # What CI leaves out, except the soak tests. Run it after a change to the protocol or the packaging.
 # The upgrade tests find or install the earlier releases' interpreter: see tests/support/earlier_version.py.
 # These tests share the machine with long trials, so their default time limit is longer.
-test-release: test-setup $(TOOLS)/stamp
+test-release: test-setup $(TOOLS)/stamp $(VENV)/docs.stamp
 	$(PYTEST) --timeout 600 -m "(release or variant) and not soak"
 
 # Imitates macOS on Linux.
