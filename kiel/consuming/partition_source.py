@@ -140,9 +140,9 @@ class PartitionSource:
             position = float("inf") if reader is None else reader.position or 0
             count += sum(offset < position and (partition, offset) in records for offset in offsets)
         if count:
-            self._warn(DROPPED_LOOP, batch.topic, count)
+            self._warn(DROPPED_LOOP, batch.topic, count, "give_back(topic)")
 
-    def _warn(self, text: str, topic: str, *details: int) -> None:
+    def _warn(self, text: str, topic: str, *details: object) -> None:
         self.redeliveries.warning(text, "topic " + topic, *details, "acknowledge(topic)", key=(text, topic))
 
     def barrier(self) -> Future[None] | None:

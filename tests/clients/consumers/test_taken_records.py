@@ -580,7 +580,7 @@ async def test_iterator_dropped_after_acknowledgement_is_reported(logbook, order
         assert await group.consumer.consume("t") == []
     assert group.committed == 10
     (warning,) = logbook.expect("topic t: 6 " + DROPPED_LOOP)
-    assert "give_back()" in warning
+    assert "give_back(topic)" in warning
 
 
 @async_test
