@@ -4,7 +4,7 @@ The handler gets a partition's next record only once the dead letter is stored. 
 sequence number beyond the rejected record, which would be lost if the write failed.
 
 A slow write ends the batch, but is no failure. Its partition is held until Kafka responds, and then moves past the
-record, so the handler does not get it again.
+record, so the handler does not get it again. ``DeadLetterAccess.keep`` lets a redelivered record resume its write.
 """
 
 import asyncio
