@@ -5,7 +5,7 @@ import asyncio
 
 import pytest
 
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 from tests.support.batches import batch
 from tests.support.clients import consumer_of
 from tests.support.scripted import ScriptedBroker

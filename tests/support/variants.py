@@ -32,6 +32,7 @@ COMPLETE = """
 """.split()
 # The tests of these folders run whole clients, and most repeat for each kind of client, handler or setting.
 WHOLE_CLIENTS = "blocking/ cli/ clients/ coordination/ handlers/ kafka/ shutdown/ simulation/".split()
+WHOLE_CLIENTS += ["zookeeper/simulated/"]
 # A longer list of parameters is usually a table of errors or inputs, each with its own outcome.
 MAX_REPEATS = 8
 

@@ -8,7 +8,7 @@ import kiel
 from kiel.protocol.list_offsets import LATEST
 from kiel.table import BATCH_RECORDS
 from kiel.web import health, metric_collector
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 from tests.support.batches import batch_of
 from tests.support.intercepting_proxy import InterceptingProxy
 from tests.support.tables import write

@@ -7,7 +7,7 @@ import pytest
 
 import kiel
 from kiel.web import check_health
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 from tests.support.tables import write
 
 

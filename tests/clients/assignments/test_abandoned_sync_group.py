@@ -6,7 +6,7 @@ import pytest
 
 import kiel
 from kiel.coordination.members.broker_member import LANE
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 from tests.support.clients import member_of
 from tests.support.delayed_requests import Delay
 from tests.support.embedded import embedded_cluster

@@ -3,7 +3,7 @@
 import asyncio
 
 import kiel
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 from tests.support.processing_helpers import CONSUMER_DEFAULTS
 from tests.support.waiting import until
 

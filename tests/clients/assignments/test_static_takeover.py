@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import kiel
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 from tests.support.clients import member_of
 from tests.support.embedded import embedded_cluster
 from tests.support.intercepting_proxy import InterceptingProxy

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kiel.exc import ClosedError
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 from tests.support.clients import member_of
 from tests.support.group_scripts import append, committed, scripted_group
 from tests.support.single_consumers import single_consumer, take

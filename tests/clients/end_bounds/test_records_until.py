@@ -6,8 +6,8 @@ import datetime
 import pytest
 
 import kiel
-from tests.clients.test_consumer_py3 import run
-from tests.clients.test_leader_epochs import lose, put
+from tests.clients.consumers.test_consumer_py3 import run
+from tests.clients.consumers.test_leader_epochs import lose, put
 from tests.support.batches import batch, empty
 from tests.support.ranges import hours, produce_ages
 from tests.support.scripted import ScriptedCluster

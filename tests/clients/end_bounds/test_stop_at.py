@@ -13,7 +13,7 @@ from kiel.consuming.stop_at import PROGRESS_SECONDS
 from kiel.consuming.stop_condition import StopCondition
 from kiel.runtime import clock
 from kiel.web import health
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 from tests.support import ranges
 from tests.support.loop import on_loop
 from tests.support.ranges import (

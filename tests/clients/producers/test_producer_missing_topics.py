@@ -10,7 +10,7 @@ from kiel import exc
 from kiel.producing import intake
 from kiel.producing.intake import CREATION_SECONDS
 from kiel.runtime import clock
-from tests.clients.test_producer import connected
+from tests.clients.producers.test_producer import connected
 from tests.support.logs import values_in
 from tests.support.loop import on_loop
 from tests.support.scripted import Error, ScriptedCluster

@@ -1,7 +1,7 @@
 """The commit of a "latest" start position does not wait for auto_commit_interval_ms, even after a failure."""
 
 import kiel
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 
 
 def test_rejected_start_commit_is_retried_before_the_commit_interval(cluster):

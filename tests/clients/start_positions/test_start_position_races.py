@@ -3,7 +3,7 @@
 import datetime
 
 import kiel
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 
 
 def test_record_written_after_an_empty_timestamp_lookup_is_delivered(cluster):

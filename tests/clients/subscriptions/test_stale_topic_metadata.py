@@ -10,7 +10,7 @@ import pytest
 from tornado import gen
 
 from kiel.exc import NoOffsetsError, UnknownTopicError
-from tests.clients import test_grouped
+from tests.clients.zookeeper_groups import test_grouped
 from tests.support.batches import batch
 from tests.support.clients import GROUP, consumer_of, grouped_member_of, member_of
 from tests.support.consuming import gathered

@@ -10,7 +10,7 @@ from tornado.concurrent import Future
 
 from kiel.exc import DeadlineError, UnknownTopicError
 from kiel.runtime import clock
-from tests.clients.test_grouped import OVER, SESSION_MS, an_app_at_work, are_shared, feed, owned
+from tests.clients.zookeeper_groups.test_grouped import OVER, SESSION_MS, an_app_at_work, are_shared, feed, owned
 from tests.support.clients import grouped_member_of
 from tests.support.group_scripts import Bearing, committed, scripted_group
 from tests.support.loop import on_loop

@@ -9,7 +9,7 @@ import kiel
 from kiel.handlers.process import context
 from kiel.handlers.tracker.partition_state import MAX_STARTS
 from kiel.testing.state.errors import codes
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 from tests.support import ranges, seek_handlers
 from tests.support.intercepting_proxy import InterceptingProxy
 from tests.support.seek_handlers import Handler, either_committer, handled_by_successor

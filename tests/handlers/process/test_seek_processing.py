@@ -7,7 +7,7 @@ import random
 import pytest
 
 import kiel
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 from tests.support import ranges, seek_handlers
 from tests.support.intercepting_proxy import InterceptingProxy
 from tests.support.seek_handlers import Handler, either_committer, handled_by_successor

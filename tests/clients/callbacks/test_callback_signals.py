@@ -6,7 +6,7 @@ import pytest
 from tornado import gen
 
 import kiel
-from tests.clients.test_consumer_py3 import run
+from tests.clients.consumers.test_consumer_py3 import run
 from tests.support.clients import member_of
 from tests.support.waiting import until
 

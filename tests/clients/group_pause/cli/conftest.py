@@ -1,0 +1,1 @@
+from tests.cli.conftest import ini, kiel_cli, parser  # noqa: F401
