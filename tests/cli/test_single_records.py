@@ -92,3 +92,11 @@ def test_record_is_encoded_with_a_schema(produce, kiel_cluster, kiel_registry, t
     assert produce(data, *flags, "--schema-registry", kiel_registry.url, "--schema-file", schema)[:2] == (0, "")
     (sent,) = kiel_cluster.records("t", Avro(Registry(kiel_registry.url)))
     assert (sent.key, sent.value) == (b"ann", {"id": 7})
+
+
+def test_hand_written_value_of_an_ambiguous_union_is_refused(produce, kiel_registry, tmp_path):
+    schema = tmp_path / "entry.avsc"
+    schema.write_text(json.dumps(record("Entry", event=[record("Paid", id="int"), record("Refunded", id="int")])))
+    flags = "--restore", "--schema-registry", kiel_registry.url, "--schema-file", schema
+    status, errors, sent = produce(b'{"value": {"event": {"id": 7}}}', *flags)
+    assert (status, sent) == (1, []) and "line 1" in errors and "Refunded" in errors

@@ -142,7 +142,7 @@ class RecordTranscoder:
         """Return parsed input Records with encoded keys and values. Lines that do not match move to ``refused``."""
         from kiel.schemas.json_transcoder import CSV, DUMP, JSON
 
-        origin = DUMP if records.attributes else CSV if is_csv else JSON
+        file_origin = DUMP if records.attributes else CSV if is_csv else JSON
         keys = []
         values = []
         kept = []
@@ -151,6 +151,7 @@ class RecordTranscoder:
         for index, line in enumerate(records.lines):
             key = records.keys[index] if records.keys else None
             extra = attributes[index] if attributes else Attributes()
+            origin = JSON if extra.is_hand_written else file_origin
             try:
                 key = await self._encode(key, True, origin, extra.key_types)
                 values.append(await self._encode(records.values[index], False, origin, extra.value_types))
