@@ -183,7 +183,7 @@ def test_verification_needs_no_further_connection(cluster):
                 proxy.abandon_sync_group(leader)
                 await proxy.further_rebalances()
 
-                assert proxy.open_connections() == 3  # for fetches, heartbeats and commits
+                assert proxy.open_connections() == 4  # for fetches, heartbeats, commits and the pause marker
                 await application.stop()
 
     run(main(), 30)
