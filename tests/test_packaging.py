@@ -44,6 +44,8 @@ def test_missing_extension_warns_once_unless_kiel_pure_is_set(pure, warnings):
 def test_package_has_no_dynamic_imports_that_bundlers_would_miss():
     # The command line imports the user's modules by name, and the test cluster is not bundled.
     sources = [path for path in PACKAGE.rglob("*.py") if path.relative_to(PACKAGE).parts[0] not in ("cli", "testing")]
+    # A schema from the registry names the built-in Protobuf files that it imports.
+    sources.remove(PACKAGE / "schemas" / "protobuf_classes.py")
     assert [path for path in sources if re.search(rb"import_module|__import__", path.read_bytes())] == []
 
 

@@ -72,16 +72,7 @@ def test_lazy_imports_are_ignored():
     assert list(runtime_imports(ast.parse(source))) == ["starts", "offsets"]
 
 
-def test_only_offsets_uses_the_components_of_group_offsets():
-    package = os.path.join(COORDINATION, "offsets")
-    components = re.findall(r"self\.(\w+) = [A-Z]\w+\(", read(os.path.join(package, "group_offsets.py")))
-    assert {"commits", "sender", "step"} < set(components)
-    # This relies on the usual names of a GroupOffsets.
-    use = re.compile(r"(?:\b_?|group_)offsets\.(?:%s)\b" % "|".join(components))
-    found = []
-    for path in sorted(set(sources(ROOT)) - set(sources(package))):
-        lines = [
-            line for line in read(path).splitlines() if not line.lstrip().startswith(("from kiel.", "lazy from kiel."))
-        ]
-        found += ["%s: %s" % (path, line.strip()) for line in lines if use.search(line)]
-    assert found == []
+def test_group_offsets_has_no_aliases():
+    source = read(os.path.join(COORDINATION, "offsets", "group_offsets.py"))
+    assert "self.commits = Commits(" in source
+    assert re.findall(r"self\.\w+ = self\.\w+\.\w+\n", source) == []

@@ -140,7 +140,7 @@ def test_cancelled_commit_is_not_repeated():
         cluster = Cluster(1)
         member = await new_member(cluster, TPS[:1])
         consumer = SimpleNamespace(auto_commit_interval_ms=1)
-        offsets = mock.Mock(tagged=lambda tp, offset, metadata, limit: metadata)
+        offsets = mock.Mock(metadata=mock.Mock(tagged=lambda tp, offset, metadata, limit: metadata))
         group = SimpleNamespace(name="g", offsets=offsets)
         errors = RecurringErrors("g", is_outage=lambda: False)
         context = SimpleNamespace(consumer=consumer, group=group, tracker=member.tracker, errors=errors)
