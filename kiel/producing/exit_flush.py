@@ -1,8 +1,9 @@
-"""Sends the records of an unclosed Producer whose event loop has stopped, or no longer polls sockets.
+"""Sends the records of an unclosed Producer when its event loop or its process ends, and warns of those that remain.
 
-Running that loop again would also run the application's handlers and consumers. The records therefore move to a
-successor on a private loop. Batches keep their sequence numbers, so the broker recognizes those that it has written.
-The records' Futures belong to the old loop, and never end.
+At the end of ``asyncio.run()``, the producer flushes on its own loop. At exit that loop has stopped, and on Windows it
+no longer polls sockets. Running it again would also run the application's handlers and consumers, so the records move
+to a successor on a private loop. Batches keep their sequence numbers, so the broker recognizes those that it has
+written. The records' Futures belong to the old loop, and never end.
 
 At exit and on Windows, the flush uses a private event loop. Your stopped loop does not run again, so no handler,
 consumer or done-callback runs, and the producer is closed afterwards. Serializers, partitioners and token providers
@@ -21,8 +22,10 @@ lazy from tornado.concurrent import Future
 
 from kiel.exc import DeadlineError
 from kiel.producing.batch import has_only_trace_headers
-from kiel.runtime import clock, futures
+from kiel.runtime import clock, escaping, exit_hooks, futures, private_loop
 from kiel.runtime.exit_wait import ExitWait
+
+log = escaping.logger("kiel.clients.producer")
 
 # How long to wait for the responses to requests in flight. Without idempotence, resending those duplicates records.
 RESPONSE_SECONDS = 1.0
@@ -48,7 +51,7 @@ class _Receipt:
 
 
 class ExitFlush:
-    """The last flush of `producer`, which is closed afterwards. Its ``unsent_count`` then counts the lost records.
+    """The last flush of `producer`. Its ``unsent_count`` then counts the lost records.
 
     :param new_successor: returns an unconnected Producer with the same settings, which connects in the background
     """
@@ -62,6 +65,59 @@ class ExitFlush:
     @property
     def is_needed(self) -> bool:
         return bool(self._producer._outcomes.unsent.total or self._producer._has_pending_collections())
+
+    def take_over_loop_end(self) -> Future[None] | None:
+        """Return what ``asyncio.run()`` must await, or None if the steps that every client takes will suffice."""
+        producer = self._producer
+        # The records get only one last flush.
+        flush, producer._exit_hooks.exit_flush = producer._exit_hooks.exit_flush, None
+        if flush is None or not self.is_needed:
+            return None
+        if exit_hooks.is_polling_stopped():
+            return self._flush_without_polling()
+        # The application has not awaited close(), or was cancelled meanwhile.
+        return self._wait_for(lambda _: futures.shielded(producer._close_ended)) if producer.closing else None
+
+    def flush_on_own_loop(self) -> Future[None]:
+        return self._wait_for(self._flush_and_confirm)
+
+    def warn_of_unsent(self) -> None:
+        producer = self._producer
+        # The records of an uncommitted transaction are aborted, not lost.
+        if producer._transactor is not None or (producer._close_ended is not None and producer._close_ended.done()):
+            return
+        unfinished = exit_hooks.UNFINISHED_CLOSE if producer.closing else None
+        if producer.unsent_count:
+            advice = unfinished or "await the producer's close() or flush() before exiting"
+            log.warning("%d unacknowledged records may be lost; %s", producer.unsent_count, advice)
+        if producer._has_pending_collections():
+            advice = unfinished or "await it or close() before exiting"
+            log.warning("unread messages of produce_many() may be lost; %s", advice)
+
+    def _describe_unsent(self) -> str:
+        if self._producer.unsent_count:
+            return "%d unacknowledged records" % self._producer.unsent_count
+        if self._producer._has_pending_collections():
+            return "the unread messages of produce_many()"
+        return "the brokers to confirm its last requests"
+
+    @gen.coroutine
+    def _wait_for(self, start: Callable[[float], Future[Any]]) -> Any:
+        """Wait for the Future of ``start(deadline)``."""
+        with ExitWait(self._producer.brokers) as wait:
+            yield wait.until(start(wait.deadline), self._describe_unsent)
+
+    @gen.coroutine
+    def _flush_and_confirm(self, deadline: float) -> Any:
+        yield self._producer._flush(None)
+        if not exit_hooks.is_polling_stopped():
+            yield self._producer._sender.confirm_writes(deadline)
+
+    @gen.coroutine
+    def _flush_without_polling(self) -> Any:
+        # Tornado's selector thread ends in this iteration, and would fail on a socket that the flush has closed.
+        yield gen.moment
+        private_loop.run_in_thread(self.send)
 
     def run(self) -> Future[None]:
         """Call this on a private event loop, when the process exits."""
@@ -92,18 +148,20 @@ class ExitFlush:
         yield gen.moment
         producer = self._producer
         successor = self._new_successor()
+        successor._exit_hooks.exit_flush = None
+        describe = successor._exit_flush._describe_unsent
         responses = producer._sender.stop_and_receive(responses_due)
         yield successor.connect()
         # This lets it notice a replaced cluster, where the batches' producer id may be another's.
         successor.cluster.cluster_id = producer.cluster.cluster_id
         self._move_records(successor, responses, wait.deadline)
         calls = self._move_collections(successor)
-        yield wait.until(futures.ended(list(calls.values())), successor._describe_unsent)
-        yield wait.until(successor._flush(None), successor._describe_unsent)
+        yield wait.until(futures.ended(list(calls.values())), describe)
+        yield wait.until(successor._flush(None), describe)
         # With no time left, this fails the remaining records. The successor logs every failure.
         seconds = wait.remaining_seconds
         closing = futures.ended([futures.keep_quiet(successor.close(seconds * 1000))])
-        yield wait.until(closing, successor._describe_unsent) if seconds else closing
+        yield wait.until(closing, describe) if seconds else closing
         for tally, call in calls.items():
             tally.is_over = call.done() and call.exception() is None
         producer._outcomes.unsent.reset(self._moved - sum(each.acknowledged for each in self._receipts.values()))

@@ -25,9 +25,8 @@ TIMEOUT_MS = 30000
 NOTICE_SECONDS = 1.0
 POLL_SECONDS = 0.05
 
-# The loopback ports of this process's embedded clusters that have closed. No record can reach those any more.
-closed_test_ports: set[int] = set()
-_LOOPBACK = "127.0.0.1", "localhost"
+# Returns whether no record can reach these bootstrap servers any more. The code that runs them may set it.
+are_servers_gone: Callable[[Sequence[tuple[str, int]]], bool] | None = None
 
 
 class ExitWait:
@@ -52,12 +51,8 @@ class ExitWait:
             _restore_handler(number)
 
     @property
-    def is_cluster_closed(self) -> bool:
-        return all(host in _LOOPBACK and port in closed_test_ports for host, port in self._brokers)
-
-    @property
     def remaining_seconds(self) -> float:
-        if self.is_interrupted or self.is_cluster_closed:
+        if self.is_interrupted or (are_servers_gone is not None and are_servers_gone(self._brokers)):
             return 0.0
         return max(0.0, self.deadline - clock.now())
 

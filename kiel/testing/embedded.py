@@ -9,13 +9,12 @@ from tornado import gen
 from kiel import settings
 from kiel.exc import ConfigurationError, UsageError
 from kiel.protocol import coordinator, errors, records
-from kiel.runtime import exit_wait
 from kiel.testing import apis, names
 from kiel.testing.apis import committed_offsets, produce, transactions
 from kiel.testing.cluster_helpers import MAX_INT32, ClusterHelpers
 from kiel.testing.cluster_loop import InlineExecutor, LoopThread
 from kiel.testing.embedded_broker import EmbeddedBroker, EmbeddedState, FaultPlan, SeenRequest
-from kiel.testing.server import BrokerTimers
+from kiel.testing.server import BrokerTimers, closed_ports
 from kiel.testing.state import broker_configs
 from kiel.testing.state.cluster import DEFAULT_MAX_BYTES
 from kiel.testing.state.errors import ApiError
@@ -55,7 +54,7 @@ class MemoryStore(object):
         # type: () -> None
         for broker in self.state.brokers:
             broker.down()
-            exit_wait.closed_test_ports.add(broker.port)
+            closed_ports.add(broker.port)
         self.state.timers.cancel_all()
         self.state.logs.clear()
 

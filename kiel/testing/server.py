@@ -26,6 +26,11 @@ MAX_REQUEST_BYTES = int(BROKER["socket.request.max.bytes"].default)
 # Event-loop iterations for handling the requests that a client sent just before it disconnected
 DRAIN_ITERATIONS = 5
 
+# The ports of this process's closed clusters. An unclosed producer of such a cluster must not delay the exit.
+closed_ports: set[int] = set()
+_LOOPBACK = "127.0.0.1", "localhost"
+exit_wait.are_servers_gone = lambda servers: all(host in _LOOPBACK and port in closed_ports for host, port in servers)
+
 
 class BrokerTimers:
     """The cluster state's source of time. Each key has at most one timer."""
@@ -80,7 +85,7 @@ class BrokerServer(BrokerNode):
             family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
             sockets = netutil.bind_sockets(self.port, self.host, family)
             self.port = sockets[0].getsockname()[1]
-            exit_wait.closed_test_ports.discard(self.port)
+            closed_ports.discard(self.port)
             self.is_up = True
             self._listener = tcpserver.TCPServer(self.ssl_context, max(self.max_request_bytes, MAX_REQUEST_BYTES))
             self._listener.handle_stream = lambda stream, address: self.serve(stream)
