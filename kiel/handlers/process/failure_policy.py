@@ -180,7 +180,7 @@ class FailurePolicy:
                 refused = failure if isinstance(failure, RefusedRecordError) else None
                 if refused is not None and delay is not None and error is not None and task.outage_since:
                     # The record can still succeed when the outage ends.
-                    self._tracker.keep(task, clock.now())
+                    self._tracker.keep(task, clock.now(), self._context.options.classify(error).after)
                     return self._context.start_soon()
                 refusal = _refusal(failure, setting) if is_write else None
                 attempt = attempt + 1

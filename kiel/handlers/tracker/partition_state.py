@@ -65,7 +65,7 @@ class Task:
     - ``is_stalled``: it is held, or its dead letter or retry-topic write is overdue
     - ``not_before``: the retry time to commit, in seconds since the epoch, or 0
     - ``backoff``: the length of that backoff in seconds, or infinity if it is unknown
-    - ``on_exhausted``: continues the handling of an UNDECIDED failure, or None
+    - ``on_exhausted``: continues the handling of a last attempt that is UNDECIDED or in BACKOFF, or None
     """
 
     __slots__ = (

@@ -316,19 +316,23 @@ class RecordTracker(TrackedPartitions):
         after: float = 0.0,
         is_final: bool = False,
         on_exhausted: Callable[[], None] | None = None,
+        must_wait: bool = False,
     ) -> bool:
         """Record a handler failure and return whether the record's retries are exhausted.
 
         If not, it is retried after at least `after` seconds. An exhausted record keeps its key until ``done`` is
         called. While other records could show that this was an outage, it is UNDECIDED, and ``take`` settles it later:
-        the caller then calls its `on_exhausted`.
+        the caller then calls its `on_exhausted`. If it `must_wait`, ``take`` exhausts it only after its backoff.
         """
         if task.partition.is_over:
             return False
-        self._count_failure(task, now, is_final, False)
+        self._count_failure(task, now, after, is_final, False)
         is_last = not is_final and task.attempts >= self._max_attempts
         is_withheld = not self._is_runnable(task.partition)
-        if is_last and self.breaker.is_unproven(task) and self._can_breaker_open(now, is_withheld):
+        if is_last and must_wait:
+            self.keep(task, now, after)
+            task.on_exhausted = on_exhausted
+        elif is_last and self.breaker.is_unproven(task) and self._can_breaker_open(now, is_withheld):
             task.state = UNDECIDED
             task.on_exhausted = on_exhausted
             self._schedule.undecided[task] = after
@@ -340,8 +344,11 @@ class RecordTracker(TrackedPartitions):
             self._park_key(task)
         return task.state == EXHAUSTED
 
-    def _count_failure(self, task: Task, now: float, is_final: bool, is_outage: bool) -> None:
+    def _count_failure(self, task: Task, now: float, after: float, is_final: bool, is_outage: bool) -> None:
         self._free(task)
+        # The next owner honours `after` even if no backoff follows here, as for an UNDECIDED record.
+        task.backoff = after
+        task.not_before = self._schedule.to_wall_time(now + after) if after else 0.0
         self._is_listed_outage = is_outage
         if is_final or self.breaker.failed(task, now, uses_attempt=not is_outage):
             task.attempts += not task.is_counted
@@ -372,7 +379,7 @@ class RecordTracker(TrackedPartitions):
         self.cancelled([task for task in tasks if task.is_following])
         backoff = self._schedule.backoff(1 + max((task.attempts + task.outages for task in heads), default=0))
         for task in heads:
-            self._count_failure(task, now, False, True)
+            self._count_failure(task, now, after, False, True)
             is_probe = task is heads[-1] and len(heads) > 1 and task.outages > 1
             task.is_alone = task.is_alone or is_partial or is_probe
             if is_partial and can_move and task.attempts + task.outages >= self._max_attempts:
@@ -393,9 +400,9 @@ class RecordTracker(TrackedPartitions):
         """The record's dead letter or retry-topic write waits for an operator, and nothing but its key may wait too."""
         self.stalled(task)
 
-    def keep(self, task: Task, now: float) -> None:
-        """Retry a record that ``outage`` has exhausted, because no retry topic can store it."""
-        self._back_off(task, now, 0.0)
+    def keep(self, task: Task, now: float, after: float) -> None:
+        """Back off a record that is due for a retry topic, because that refuses it or would shorten `after`."""
+        self._back_off(task, now, after)
         self._park_key(task)
         task.outages = 0
 
@@ -444,11 +451,11 @@ class RecordTracker(TrackedPartitions):
         self._requeue(tasks, self._make_ready_again)
 
     def hold(self, hold: TaskHold, tasks: list[Task], due: float) -> None:
-        """Put `tasks` back without using an attempt, and hold their partition. The hold's task is retried at `due`."""
+        """Put `tasks` back without using an attempt, and hold their partition. The first is retried at `due`."""
         hold.task.partition.hold = hold
         refund_attempts(tasks)
         self._requeue(
-            tasks, lambda task: self._retry_at(task, due) if task is hold.task else self._make_ready_again(task)
+            tasks, lambda task: self._retry_at(task, due) if task is tasks[0] else self._make_ready_again(task)
         )
 
     def release(self, task: Task) -> None:
