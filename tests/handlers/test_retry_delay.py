@@ -119,9 +119,11 @@ def test_record_waits_in_place_only_for_a_shorter_retry_topic_and_keeps_its_atte
 
 def test_record_that_its_retry_topic_refuses_still_waits(brokers, kiel_cluster, logbook):
     kiel_cluster.create_topic("retry.billing.orders.4s", 1, configs={"max.message.bytes": "70"})
+    kiel_cluster.push_errors("incremental_alter_configs", ["TOPIC_AUTHORIZATION_FAILED"] * 1000)
     sink = Sink(refusals=3, throttled={0})
     process(brokers, sink, 2, max_attempts=1, retry_later_ms=4000, concurrency=1, outage_errors=kiel.Retry)
     sink.assert_waited()
+    assert kiel_cluster.records("retry.billing.orders.4s") == []
     logbook.allow("retry.billing.orders.4s")
 
 

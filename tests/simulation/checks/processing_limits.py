@@ -42,6 +42,8 @@ def calls_respect_their_limits(history):
 def retries_wait_for_their_backoff(history):
     """A counted failure doubles the backoff, of which jitter takes away up to half. kiel.Retry sets a minimum.
 
+    That minimum also applies to a last attempt, after which the record moves to a retry topic.
+
     Manual: "Failed records are retried one at a time, at most a second apart".
     Manual: "A fault can leave two copies of a record in the retry topics, and each has its own attempts".
     """
@@ -53,9 +55,10 @@ def retries_wait_for_their_backoff(history):
         if job_id in moved and is_disturbed(history, call.process, history.jobs[job_id].produced_at, call.began_at):
             continue
         failures = (before.attempt - 1) % options["max_attempts"]
-        if failures + 1 < options["max_attempts"] and not _has_other_options(history, job_id, call):
+        is_last = failures + 1 == options["max_attempts"]
+        if (before.retry_after_ms or not is_last) and not _has_other_options(history, job_id, call):
             yield APPLIED
-            backoff_ms = min(options["backoff_max_ms"], options["backoff_ms"] * 2**failures) / 2
+            backoff_ms = 0 if is_last else min(options["backoff_max_ms"], options["backoff_ms"] * 2**failures) / 2
             if call.began_at - before.ended_at < max(backoff_ms, before.retry_after_ms) / 1000 - CLOCK_SECONDS:
                 yield Violation("backoff shortened", f"r{job_id} was retried at {call.began_at:.3f}")
 
