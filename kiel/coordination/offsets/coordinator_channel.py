@@ -61,7 +61,8 @@ class CoordinatorChannel:
     def locate(self, own_coordinator: int | None, seconds: float) -> Any:
         """Ask the coordinator of a member's own group, on the connection of its commits, and so open no other.
 
-        If that broker is unknown or does not respond within `seconds`, the next call makes an ordinary lookup.
+        The next call makes an ordinary lookup if that broker is unknown, does not respond within `seconds`, or names
+        one that the metadata lacks.
         """
         cluster = self._client.cluster
         request = GroupCoordinatorRequest(coordinator_keys=[self.group_id], key_type=GROUP)
@@ -73,9 +74,11 @@ class CoordinatorChannel:
             found = yield futures.within(seconds, _Lookup(cluster).send({own_coordinator: request}, None, OFFSETS_LANE))
         except KielError, gen.TimeoutError:
             return
-        if isinstance(found[own_coordinator], KielError):
-            raise found[own_coordinator]
-        self._connection = yield cluster.connection(found[own_coordinator].node_id, self._lane)
+        named = found[own_coordinator]
+        if isinstance(named, KielError):
+            raise named
+        if named.node_id in cluster.brokers:
+            self._connection = yield cluster.connection(named.node_id, self._lane)
 
     def disconnect(self) -> None:
         """Close the connection, and those to other brokers that remain from the lookup."""

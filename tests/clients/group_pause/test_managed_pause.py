@@ -502,6 +502,23 @@ async def test_pause_reaches_a_member_after_the_markers_coordinator_has_moved(gr
 
 
 @async_test
+async def test_pause_reaches_a_member_whose_metadata_lacks_the_markers_coordinator(group):
+    cluster = group.cluster
+    for partition in 0, 1:
+        cluster.set_leader("t", partition, 1)
+    cluster.set_coordinator("group", MARKER, 1)
+    cluster.broker_down(2)
+    async with group:
+        member = await group.start_and_catch_up()
+        await asyncio.sleep(QUIET_SECONDS)
+        cluster.broker_up(2)
+        cluster.set_coordinator("group", MARKER, 2)
+        assert 2 not in member.cluster.brokers
+        await group.admin.pause_group("g")
+        assert member.health()["state"] == "paused"
+
+
+@async_test
 async def test_rejoining_member_does_not_trust_an_isolated_coordinator(group, monkeypatch, logbook):
     async with group, group.member(max_poll_interval_ms=6000, session_timeout_ms=6000) as member:
         group.produce(1)
