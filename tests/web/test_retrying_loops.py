@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import kiel
+from kiel.handlers.loop import handler_runner
 from kiel.web import check_health
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import GROUP, connected, consumer_of, member_of
@@ -73,6 +74,23 @@ async def test_failed_records_pass_both_probes_and_show_their_age(cluster, handl
     assert await failed_probes(consumer) == set()
     ages = consumer.metrics()["loops"]["partitions"]["t"]
     assert max(each["oldest_seconds"] for each in ages.values()) > STUCK_MS / 1000
+    await consumer.close()
+
+
+@async_test
+async def test_retry_that_hangs_without_a_time_limit_fails_both_probes(cluster, monkeypatch):
+    monkeypatch.setattr(handler_runner, "OVERDUE_SECONDS", 0.5)
+    calls = []
+
+    async def fail_then_hang(value):
+        calls.append(value)
+        if len(calls) == 1:
+            refuse(value)
+        await hang(value)
+
+    consumer = await member_of(cluster, **SETTINGS)
+    kiel.consume_until_closed(consumer, "t", fail_then_hang, handler_timeout_ms=None)
+    assert await failed_probes(consumer) == BOTH
     await consumer.close()
 
 
