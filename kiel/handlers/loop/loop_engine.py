@@ -51,10 +51,11 @@ class LoopEngine(Engine):
     @staticmethod
     def of(consumer: BaseConsumer[Any]) -> LoopEngine:
         """Return the consumer's, which replaces the default Engine for good."""
-        assignment = internal_api.assignment(consumer)
-        if not isinstance(assignment.engine, LoopEngine):
-            assignment.engine = LoopEngine(consumer)
-        return assignment.engine
+        engine = internal_api.engine(consumer)
+        if not isinstance(engine, LoopEngine):
+            engine = LoopEngine(consumer)
+            internal_api.set_engine(consumer, engine)
+        return engine
 
     def start_replays(self, topic: str, dead_letter_template: str | None, start_loop: StartLoop) -> None:
         group = self._group
