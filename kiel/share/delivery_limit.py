@@ -12,7 +12,7 @@ from kiel.runtime import clock, escaping
 from kiel.share.group_configs import GROUP, Configs
 from kiel.share.session_handler import is_retriable_error
 lazy from kiel.runtime.background_tasks import BackgroundTasks
-lazy from kiel.share.consumer_interface import ShareConsumer
+lazy from kiel.share.consumer import ShareConsumer
 
 log = escaping.logger(__name__)
 

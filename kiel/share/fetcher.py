@@ -25,7 +25,7 @@ from kiel.share.session import ShareSession
 from kiel.share.session_handler import ShareSessionHandler
 from kiel.type_aliases import TP
 lazy from kiel.runtime.background_tasks import BackgroundTasks
-lazy from kiel.share.consumer_interface import ShareConsumer
+lazy from kiel.share.consumer import ShareConsumer
 
 log = escaping.logger(__name__)
 

@@ -29,7 +29,7 @@ lazy from kiel.protocol.describe_configs import DescribeConfigsResourceResult, D
 lazy from kiel.protocol.incremental_alter_configs import IncrementalAlterConfigsResponse
 lazy from kiel.protocol.schema import Request
 lazy from kiel.runtime.background_tasks import BackgroundTasks
-lazy from kiel.share.consumer_interface import ShareConsumer
+lazy from kiel.share.consumer import ShareConsumer
 
 log = escaping.logger(__name__)
 

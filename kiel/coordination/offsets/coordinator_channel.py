@@ -4,7 +4,7 @@ Its requests bypass the client's response handlers, because those concern a cons
 """
 
 from collections.abc import Collection
-from typing import Any, Protocol
+from typing import Any
 
 from tornado import gen
 
@@ -18,6 +18,7 @@ from kiel.protocol.coordinator import GROUP, GroupCoordinatorRequest
 from kiel.protocol.offset_commit import OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic
 from kiel.protocol.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic
 from kiel.runtime import futures
+lazy from kiel.cluster.client_interface import Client
 lazy from kiel.cluster.cluster import Cluster
 lazy from kiel.connection.connection import Connection
 lazy from kiel.protocol.schema import Request
@@ -27,11 +28,6 @@ lazy from kiel.type_aliases import TP
 _UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
 
 
-class HasCluster(Protocol):
-    @property
-    def cluster(self) -> Cluster: ...
-
-
 class CoordinatorChannel:
     """Each call makes one attempt, and raises KielError. After a failure, the next one looks up the coordinator again.
 
@@ -39,7 +35,7 @@ class CoordinatorChannel:
     :param timeout_ms: the timeout of each request; None for ``request_timeout_ms``
     """
 
-    def __init__(self, client: HasCluster, group_id: str, lane: str, timeout_ms: float | None = None) -> None:
+    def __init__(self, client: Client, group_id: str, lane: str, timeout_ms: float | None = None) -> None:
         self.group_id = group_id
         self._client = client
         self._lane = lane
