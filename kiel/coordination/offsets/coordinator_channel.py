@@ -3,7 +3,7 @@
 Its requests bypass the client's response handlers, because those concern a consumer's own group and partitions.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Any
 
 from tornado import gen
@@ -26,6 +26,16 @@ lazy from kiel.type_aliases import TP
 
 # The topic was deleted, or Kafka 0.9 has no offset for the partition.
 _UNKNOWN = errors.named("UNKNOWN_TOPIC_OR_PARTITION").code
+
+
+def offset_fetch_request(group_id: str, tps: Iterable[TP] | None, require_stable: bool = False) -> OffsetFetchRequest:
+    """Ask for one group's offsets by topic name. None means all, and requires Kafka 0.10.2."""
+    topics = None
+    if tps is not None:
+        asked = by_topic(sorted(set(tps)))
+        topics = [OffsetFetchRequestTopic(name=topic, partition_indexes=each) for topic, each in asked.items()]
+    groups = [OffsetFetchRequestGroup(group_id=group_id, topics=topics)]
+    return OffsetFetchRequest(groups=groups, require_stable=require_stable)
 
 
 class CoordinatorChannel:
@@ -95,12 +105,7 @@ class CoordinatorChannel:
     @gen.coroutine
     def fetch(self, tps: Collection[TP] | None = None, require_stable: bool = False) -> Any:
         """Return {tp: Committed} for those of `tps` that have an offset. None means all, and requires Kafka 0.10.2."""
-        topics = None
-        if tps is not None:
-            asked = by_topic(sorted(tps))
-            topics = [OffsetFetchRequestTopic(name=topic, partition_indexes=each) for topic, each in asked.items()]
-        groups = [OffsetFetchRequestGroup(group_id=self.group_id, topics=topics)]
-        group = (yield self.send(OffsetFetchRequest(groups=groups, require_stable=require_stable))).group(self.group_id)
+        group = (yield self.send(offset_fetch_request(self.group_id, tps, require_stable))).group(self.group_id)
         entries = [(topic.name, each) for topic in group.topics for each in topic.partitions]
         codes = [each.error_code for _, each in entries]
         if group.is_unknown:
