@@ -12,6 +12,7 @@ from kiel.clients.admin.per_resource_results import (
     error_of,
     failures,
     first_error,
+    partition_errors,
     successes,
 )
 from kiel.clients.admin.request_router import preliminary
@@ -209,13 +210,7 @@ class BrokerAdmin(TopicAdmin):
         self, response: AlterPartitionReassignmentsResponse
     ) -> Results | BrokerError | None:
         """Return {(topic, partition): None or BrokerError}, or a top-level BrokerError."""
-        if response.error_code:
-            return error_of(response, "reassignments")
-        return {
-            (topic.name, each.partition_index): error_of(each, "%s[%d]" % (topic.name, each.partition_index))
-            for topic in response.responses
-            for each in topic.partitions
-        }
+        return error_of(response, "reassignments") or partition_errors(response.responses)
 
     async def reassignments(self) -> dict[str, dict[int, Reassignment]]:
         """Return {topic: {partition: :class:`Reassignment`}} for all reassignments in progress."""

@@ -17,6 +17,7 @@ from kiel.clients.admin.per_resource_results import (
     error_of,
     failures,
     is_error,
+    partition_errors,
     successes,
 )
 from kiel.clients.admin.request_router import preliminary
@@ -110,12 +111,7 @@ class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
 
     def handle_write_txn_markers_response(self, response: WriteTxnMarkersResponse) -> dict[TP, Any]:
         """Return {(topic, partition): None or BrokerError}."""
-        return {
-            (topic.name, each.partition_index): error_of(each, "%s[%d]" % (topic.name, each.partition_index))
-            for marker in response.markers
-            for topic in marker.topics
-            for each in topic.partitions
-        }
+        return partition_errors(topic for marker in response.markers for topic in marker.topics)
 
     async def _hanging_at(self, topic: str, partition: int, start_offset: int, deadline: float) -> HangingTransaction:
         """Return the hanging transaction that starts at an offset, or raise UsageError."""

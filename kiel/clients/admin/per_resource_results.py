@@ -1,7 +1,7 @@
 """Per-resource results of admin calls: {resource: value or KielError}."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kiel.exc import AdminError, BrokerError, ClosedError, KielError, as_admin_error
@@ -58,6 +58,15 @@ def error_of(reported: Struct, about: object) -> BrokerError | None:
         reported.error_code, about=about, text=text and _REJECTED_VALUE.sub(r"\1\2", text)
     )
     return error
+
+
+def partition_errors(topics: Iterable[Struct], prefix: str = "") -> dict[TP, BrokerError | None]:
+    """Return the outcome for each partition of a response's topics. `prefix` precedes its name in an error."""
+    return {
+        (topic.name, each.partition_index): error_of(each, "%s%s[%d]" % (prefix, topic.name, each.partition_index))
+        for topic in topics
+        for each in topic.partitions
+    }
 
 
 def by_topic(results: Mapping[TP, Any]) -> dict[str, dict[int, Any]]:
