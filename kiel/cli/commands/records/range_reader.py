@@ -44,6 +44,12 @@ class OffsetRange(NamedTuple):
         return RangeReader(consumer, topic, consumer.stop_at(topic, self.ends) if self.ends else None)
 
 
+def bounded_consumer(topic: str, partitions: Sequence[int], **options: Any) -> SingleConsumer:
+    """Return a consumer of raw values for a range with an end. Without `partitions`, it reads them all."""
+    assigned = {topic: partitions} if partitions else None
+    return SingleConsumer(deserializer=bytes, partitions=assigned, max_wait_time=BOUNDED_WAIT_MS, **options)
+
+
 async def open_range(
     consumer: BaseConsumer,
     topic: str,
@@ -140,13 +146,9 @@ class RangeResolver(OffsetLookup):
     async def _last_offsets(self, window: OffsetRange, count: int) -> dict[int, collections.deque[int]]:
         """Return the offsets of each partition's last `count` records in a range."""
         found: dict[int, collections.deque[int]] = {number: collections.deque(maxlen=count) for number in window.starts}
-        async with SingleConsumer(
-            deserializer=bytes,
-            partitions={self._topic: list(found)},
-            isolation_level="read_committed" if self.read_committed else "read_uncommitted",
-            max_wait_time=BOUNDED_WAIT_MS,
-            **self._consumer_settings,
-        ) as consumer:
+        level = "read_committed" if self.read_committed else "read_uncommitted"
+        consumer = bounded_consumer(self._topic, list(found), isolation_level=level, **self._consumer_settings)
+        async with consumer:
             consumer.cluster.forbid_topic_creation()
             reader = await window.open(consumer, self._topic)
             while not reader.is_finished:
