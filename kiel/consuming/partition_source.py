@@ -1,9 +1,7 @@
 """What decides which partitions a consumer reads, and where they start."""
 
 from collections.abc import Collection
-from typing import (
-    Any,
-)
+from typing import Any
 
 lazy from tornado.concurrent import Future
 

@@ -20,9 +20,6 @@ class ShareReadiness(Readiness):
         self._group = group
         self._fetcher = fetcher
 
-    def _process_failure(self) -> Any:
-        return internal_api.engine(self._consumer).failure
-
     def _is_starting(self) -> bool:
         consumer = self._consumer
         is_left_to_engine = internal_api.engine(consumer).is_exclusive and not internal_api.is_connected(consumer)

@@ -147,14 +147,9 @@ class GroupInspector:
         is_locked = pause is not None and pause.numChildren > 0
         return GroupState(members, pause is not None, frozenset(confirmed), pausing, is_locked)
 
-    @futures.public_coroutine
-    def members(self, group: str) -> Any:
-        """Return {member name: {topic: [owned partitions]}}, which is empty for an unknown group."""
-        names = yield self.member_names(group)
-        return (yield self._owned_by(group, names))
-
     @gen.coroutine
     def _owned_by(self, group: str, names: list[str]) -> Any:
+        """Return {member name: {topic: [owned partitions]}}."""
         if not names:
             return {}
         root = "%s/%s" % (self._root, group)

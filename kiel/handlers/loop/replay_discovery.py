@@ -71,7 +71,7 @@ class ReplayDiscovery:
                 replays.loop = start_loop(replays.reader, replays.name)
             if clock.now() > refreshed_at + group.client.offset_refresh_ms / 1000.0:
                 refreshed_at = clock.now()
-                await futures.shielded(group.offsets.recommit_unsubscribed(list(replays.sources)))
+                await futures.shielded(group.offsets.refresh.recommit_unsubscribed(list(replays.sources)))
             await futures.until_set(replays.changed, max(0.0, check_at - clock.now()))
 
     async def _look(self, dead_letter_topics: set[str]) -> bool:
