@@ -71,9 +71,13 @@ def test_demo_stops_on_ctrl_c(flight_data):
     assert status == 130 and output.endswith("interrupted\n"), output
 
 
-def test_billing_loses_no_order():
-    status, output = run("billing.py")
-    assert status == 0 and "No order was lost" in output, output
+def test_webhook_sender_stops_on_ctrl_c(kiel_cluster, tmp_path):
+    kiel_cluster.create_topic("events", 1)
+    kiel_cluster.produce("events", "paid", key="unknown")
+    tenants = tmp_path / "tenants.json"
+    tenants.write_text("{}")
+    arguments = "webhooks.py", str(tenants), "--brokers", kiel_cluster.bootstrap
+    assert interrupt_after("sent to the dead-letter topic", *arguments) == (0, "")
 
 
 def test_worker_revokes_its_partitions_on_ctrl_c(kiel_cluster, kiel_zookeeper):
