@@ -22,6 +22,7 @@ FRAGMENTS = [
     ("docs/integration.rst", "# test_service.py"),
     ("docs/processing.rst", "await serve()"),
     ("docs/processing.rst", "batch_size=500"),
+    ("docs/processing.rst", "async def deliver"),
     ("docs/testing.rst", "def test_billing"),
     ("docs/tracing.rst", "tracing.extract"),
     ("docs/transactions.rst", "async def convert"),

@@ -35,6 +35,7 @@ COVERED.update(("docs/streams.rst", text) for text in blocks.STREAMS)  # by test
 COVERED.update(("docs/metrics.rst", text) for text in blocks.METRICS)  # by test_metrics.py
 COVERED.update(("docs/tracing.rst", text) for text in blocks.TRACING)  # by test_tracing.py
 COVERED.add(("docs/consuming.rst", "def show_all"))  # by test_tornado_guide.py
+COVERED.add(("docs/processing.rst", "async def deliver"))  # by tests/handlers/test_retry_delay.py
 COVERED.add(("docs/share_groups.rst", ""))  # by test_share_groups.py
 COVERED.add(("docs/blocking.rst", "Celery("))  # by tests/blocking/test_servers.py
 COVERED.update(("docs/blocking.rst", text) for text in ("BaseCommand", "JsonResponse"))  # by test_django.py

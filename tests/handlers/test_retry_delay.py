@@ -4,11 +4,14 @@ import asyncio
 import collections
 import itertools
 import json
+import time
 
 import pytest
 
 import kiel
 from kiel.runtime import clock
+from tests.docs import blocks
+from tests.docs.application import Application
 from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders
 from tests.support.waiting import until
 
@@ -235,3 +238,28 @@ def test_deserializer_waits_longer_than_the_hold_of_a_concurrent_call(brokers):
 
     asyncio.run(scenario())
     sink.assert_waited()
+
+
+def test_listing_in_the_guide_uses_no_attempts_and_rejects_after_24_hours(brokers, kiel_cluster, logbook):
+    sink = Sink(refusals=6)
+    nearly_a_day_ago = time.time() - 24 * 3600 + 2.5 * SECONDS
+    kiel_cluster.produce("orders", "old", key="a", timestamp=int(1000 * nearly_a_day_ago))
+    kiel_cluster.produce("orders", "new", key="a")
+
+    async def send(value):
+        sink.store([value])
+
+    async def scenario():
+        listing = blocks.containing("docs/processing.rst", "async def deliver")
+        async with member(brokers) as consumer:
+            running = asyncio.create_task(
+                Application(brokers).run_block(listing, consumer=consumer, send=send, time=time)
+            )
+            await until(lambda: sink.stored)
+        await running
+
+    asyncio.run(scenario())
+    sink.assert_waited()
+    assert len(sink.calls["old"]) > 1 and sink.stored == ["new"]
+    assert kiel_cluster.values("dlq.billing.orders") == ["old"]
+    logbook.expect("undelivered after 24 hours")
