@@ -1,6 +1,6 @@
 """Tables of the lists that kiel's code holds: API versions, metrics, response handlers and the options of process().
 
-``metrics`` and ``process-options`` take entries of the form ``name: text``, which continue on indented lines.
+``metrics`` takes entries of the form ``name: text``, which continue on indented lines.
 An entry whose name the code does not have is an error.
 """
 
@@ -59,12 +59,11 @@ def response_handlers() -> Iterator[list[str]]:
         yield [client, ", ".join("``%s``" % api for api in apis)]
 
 
-def process_options(content: Iterable[str]) -> Iterator[list[str]]:
+def process_options() -> Iterator[list[str]]:
     _self, _handler, *parameters = inspect.signature(kiel.ManagedConsumer.process).parameters.values()
-    defaults = {each.name: each.default for each in parameters}
-    for name, meaning in entries(content, defaults).items():
+    for name, default in sorted((each.name, each.default) for each in parameters):
         mark = " ‡" if name in UNSUPPORTED_OPTIONS else ""
-        yield ["``%s``%s" % (name, mark), format_default(name, defaults[name]), meaning]
+        yield ["``%s``%s" % (name, mark), format_default(name, default)]
 
 
 class ApiVersions(GeneratedText):
@@ -87,12 +86,10 @@ class ResponseHandlers(GeneratedText):
 
 
 class ProcessOptions(GeneratedText):
-    """Adds each option's default, and marks those that a ShareConsumer refuses."""
-
-    has_content = True
+    """Lists each option's default, and marks those that a ShareConsumer refuses."""
 
     def lines(self) -> Iterator[str]:
-        return list_table(("Option", "Default", "Meaning"), process_options(self.content))
+        return list_table(("Option", "Default"), process_options())
 
 
 def setup(app: Any) -> dict[str, bool]:

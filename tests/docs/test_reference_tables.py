@@ -38,11 +38,9 @@ def test_response_handlers_are_listed_by_client(extension):
 
 
 def test_process_options_have_their_defaults_and_share_group_marks(extension):
-    rows = extension("code_tables").process_options(["ordering: Order", "backoff_ms: Backoff"])
-    assert list(rows) == [
-        ["``ordering`` ‡", '``"key"``', "Order"],
-        ["``backoff_ms``", "1,000\N{NO-BREAK SPACE}ms", "Backoff"],
-    ]
+    defaults = dict(extension("code_tables").process_options())
+    assert defaults["``ordering`` ‡"] == '``"key"``'
+    assert defaults["``backoff_ms``"] == "1,000\N{NO-BREAK SPACE}ms"
 
 
 def test_command_reference_has_each_commands_options_and_the_connection_options_once(extension):

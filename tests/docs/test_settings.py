@@ -1,4 +1,4 @@
-"""docs/settings.rst shows the declaration of every client setting, and the options of process()."""
+"""docs/settings.rst shows the declaration of every client setting, and process() describes its options."""
 
 import importlib
 import inspect
@@ -13,7 +13,6 @@ from tests.docs import blocks
 pytestmark = pytest.mark.slow
 
 TABLES = re.findall(r"^\.\. settings:: (\S+) kiel\.(\w+)$", blocks.page("docs/settings.rst"), re.M)
-OPTIONS = re.findall(r"^   (\w+): ", blocks.page("docs/settings.rst").partition(".. process-options::")[2], re.M)
 CLIENTS = kiel.SingleConsumer, kiel.ManagedConsumer, kiel.GroupedConsumer, kiel.Producer
 
 
@@ -48,4 +47,5 @@ def test_group_consumers_default_to_earliest(client_class):
 @pytest.mark.parametrize("client_class", CLIENTS[1:3])
 def test_every_option_of_process_is_described(client_class):
     _self, _handler, *options = inspect.signature(client_class.process).parameters
-    assert sorted(OPTIONS) == sorted(options)
+    described = re.findall(r"(?::param |doubles up to `)(\w+)", client_class.process.__doc__)
+    assert sorted(described) == sorted(["handler", *options])
