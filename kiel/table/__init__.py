@@ -281,7 +281,7 @@ class Table[K = str, V = Any](DictProxy[K, V]):
 
         It sends up to four requests, and can take 100 ms longer under load, because metadata refreshes are
         rate-limited. Concurrent calls share their offset lookups, and one lookup runs at a time. A lookup can outlast a
-        call that has timed out.
+        call that has timed out. Unlike `wait_for`, it misses a new partition that the brokers it asks do not list yet.
 
         :raises DeadlineError: `timeout_ms` passed
         """

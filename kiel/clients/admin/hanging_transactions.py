@@ -70,6 +70,9 @@ class HangingTransactionAdmin(TopicAdmin, TransactionAdmin):
         """Return {topic: {partition: [:class:`HangingTransaction`]}} for affected partitions. Requires Kafka 3.0.
 
         A transaction that its coordinator will still commit or abort is never included, however old it is.
+        Brokers omit the transactional ids that a principal may not describe, and those whose coordinator is offline. If
+        no coordinator lists a producer and kiel detects either condition, this call and `abort_transaction` raise an
+        error. kiel cannot detect a DENY rule for particular ids.
 
         :param topics: one name, several names or {topic: [partitions]}; by default all, including internal topics
         :param broker: only partitions with a replica on this broker
