@@ -23,10 +23,11 @@ from kiel.protocol.records import content_size
 from kiel.runtime import clock, futures
 from kiel.serde.record_deserializer import RecordDeserializer
 from kiel.type_aliases import TP
+lazy from kiel.clients.group import GroupConsumer
+lazy from kiel.clients.internal.internal_api import GroupClient
 lazy from kiel.consuming.fetching.dead_letter_access import DeadLetterAccess
 lazy from kiel.coordination.group_context import GroupContext
 lazy from kiel.coordination.offsets.commits import Committed
-lazy from kiel.handlers.process.client_interfaces import GroupClient, GroupConsumer
 lazy from kiel.protocol.records.record_interface import Record
 
 # The buffer holds this many records, or twice as many as can run if that is more. One partition gets at most half.

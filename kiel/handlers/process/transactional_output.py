@@ -26,7 +26,8 @@ from kiel.handlers.tracker.partition_state import DONE, Commit, PartitionState, 
 from kiel.producing.batching import may_pass
 from kiel.runtime import clock, futures
 from kiel.type_aliases import TP
-lazy from kiel.handlers.process.client_interfaces import OutputProducer, Transaction
+lazy from kiel.clients.transaction import Transaction
+lazy from kiel.handlers.failures.dead_letter_writer import OutputProducer
 lazy from kiel.producing.producer_interface import RecordMetadata
 
 # The backoff before retrying to begin or commit a transaction
