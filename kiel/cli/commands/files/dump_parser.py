@@ -90,10 +90,7 @@ def _document(line: bytes) -> tuple[dict[str, Any], bool]:
 
 
 def _convert_to_dump(document: dict[str, Any], line: bytes) -> bool:
-    """Replace an object of headers, and a key or value that is not a string, with a dump's spelling of them.
-
-    Return whether there was such a key or value.
-    """
+    """Give hand-written fields a dump's spelling. Return whether the key or value was JSON other than a string."""
     names = [name for name in ("key", "value") if not isinstance(document.get(name), str | None)]
     has_header_object = isinstance(document.get("headers"), dict)
     if not (names or has_header_object):
@@ -106,10 +103,7 @@ def _convert_to_dump(document: dict[str, Any], line: bytes) -> bool:
 
 
 def _fields(text: str) -> Iterator[tuple[str, str | None]]:
-    """Yield the names and values of a valid JSON object. A value other than a string or null keeps its JSON text.
-
-    Serializing it again could change a number's digits, or drop a repeated name.
-    """
+    """Yield a valid JSON object's fields. Values other than strings and null stay JSON text, with all their digits."""
     end = 0
     while gap := _GAP.match(text, end):
         name, end = _DECODER.raw_decode(text, gap.end())

@@ -11,11 +11,13 @@ from kiel.cli import error_rewriting
 from kiel.cli.commands.files.line_formats import Attributes, Records
 from kiel.exc import ConfigurationError, SchemaMismatchError
 from kiel.serde import interface as serde_interface
+lazy from kiel.schemas import base_format, json_transcoder, registry
 
 AUTH = "KIEL_REGISTRY_AUTH"
 TOKEN = "KIEL_REGISTRY_TOKEN"
 
 STORED_HINT = "; the config file names a registry, so pass --no-schema-registry for a topic without schemas"
+REGISTER_PROTOBUF = "register a Protobuf schema with the registry's API, or with a producer that has its class"
 
 
 def add_to(parser: argparse.ArgumentParser, action: str, is_producer: bool = False) -> None:
@@ -82,10 +84,9 @@ class RecordTranscoder:
     """
 
     def __init__(self, args: argparse.Namespace, url: str) -> None:
-        # Most commands run without a registry, and need not import its client.
-        from kiel.schemas import Registry, base_format, json_transcoder
-
         from_properties = _options_for(url, args.properties_registry)
+        if from_properties and "@" in url:
+            raise ConfigurationError("schema.registry.url must not contain credentials; use basic.auth.user.info")
         stored = from_properties | _options_for(url, args.stored_registry)
         auth = _auth(stored, args.cluster is not None or "schema_registry_auth" in from_properties)
         ca = args.schema_ca or stored.get("schema_ca")
@@ -95,7 +96,7 @@ class RecordTranscoder:
             raise ConfigurationError("--schema-header must be NAME=VALUE")
         headers = dict(each.split("=", 1) for each in lines)
         try:
-            registry = Registry(url, auth, {"ca_certs": ca} if ca else None, headers=headers)
+            client = registry.Registry(url, auth, {"ca_certs": ca} if ca else None, headers=headers)
         except ConfigurationError as error:
             raise ConfigurationError(error_rewriting.with_flags(str(error), error_rewriting.REGISTRY_FLAGS)) from None
         self.hint = "" if args.schema_registry else STORED_HINT
@@ -107,7 +108,7 @@ class RecordTranscoder:
             source = base_format.json_source("AVRO" if is_avro else "JSON", text, None)
         create = functools.partial(
             json_transcoder.JsonTranscoder,
-            registry,
+            client,
             legacy_bytes=args.schema_legacy_bytes,
             validate=not args.schema_no_validate,
             ignore_rules=args.schema_ignore_rules,
@@ -115,7 +116,6 @@ class RecordTranscoder:
         self.values = create(source)
         self.keys = create() if args.schema_keys else None
         self._args = args
-        self._json_text = json_transcoder.json_text
 
     def without_id_headers[T](self, headers: Sequence[tuple[str, T]]) -> Sequence[tuple[str, T]]:
         """Remove the headers that would override the new schema ids."""
@@ -125,10 +125,8 @@ class RecordTranscoder:
 
     async def decoded(self, record: Record, topic: str) -> Record:
         """Return a raw record with JSON for its key and value. Data that its schema cannot decode stays unchanged."""
-        from kiel.schemas.registry import DEFAULT_MISSING_SECONDS
-
         # An unknown schema id is retried before it counts as a mismatch.
-        timeout_ms = self._args.timeout_ms + 1000 * DEFAULT_MISSING_SECONDS
+        timeout_ms = self._args.timeout_ms + 1000 * registry.DEFAULT_MISSING_SECONDS
         fields = {}
         for name, transcoder in ("key", self.keys), ("value", self.values):
             data = getattr(record, name)
@@ -140,9 +138,7 @@ class RecordTranscoder:
 
     async def encode(self, records: Records, is_csv: bool) -> Records:
         """Return parsed input Records with encoded keys and values. Lines that do not match move to ``refused``."""
-        from kiel.schemas.json_transcoder import CSV, DUMP, JSON
-
-        file_origin = DUMP if records.attributes else CSV if is_csv else JSON
+        text_origin = json_transcoder.CSV if is_csv else json_transcoder.JSON
         keys = []
         values = []
         kept = []
@@ -151,7 +147,7 @@ class RecordTranscoder:
         for index, line in enumerate(records.lines):
             key = records.keys[index] if records.keys else None
             extra = attributes[index] if attributes else Attributes()
-            origin = JSON if extra.is_hand_written else file_origin
+            origin = json_transcoder.DUMP if attributes and not extra.is_hand_written else text_origin
             try:
                 key = await self._encode(key, True, origin, extra.key_types)
                 values.append(await self._encode(records.values[index], False, origin, extra.value_types))
@@ -177,7 +173,7 @@ class RecordTranscoder:
             return text
         if message := self._args.schema_key_message if is_key else self._args.schema_message:
             types = {**(types or {}), "": message}
-        data = transcoder.encode(self._json_text(text, origin, types), self._args.topic, is_key)
+        data = transcoder.encode(json_transcoder.json_text(text, origin, types), self._args.topic, is_key)
         return data if type(data) is bytes else await serde_interface.when_ready(data.encode, self._args.timeout_ms)
 
 
@@ -197,6 +193,8 @@ def _auth(stored: Mapping[str, str], prefers_file: bool) -> tuple[str, str] | Ca
 
 
 def _read(path: str) -> str:
+    if path.endswith(".proto"):
+        raise ConfigurationError("--schema-file accepts only Avro and JSON Schema; " + REGISTER_PROTOBUF)
     try:
         with open(path, encoding="utf-8-sig") as file:
             return file.read()
