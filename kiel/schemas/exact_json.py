@@ -17,8 +17,17 @@ class ExactNumber(float):
         self.text = text
 
 
-def loads(text: str | bytes) -> Any:
-    return loads_utf8(text, parse_float=ExactNumber)
+def loads(text: str | bytes, allows_duplicates: bool = False) -> Any:
+    return loads_utf8(text, parse_float=ExactNumber, object_pairs_hook=None if allows_duplicates else unique_names)
+
+
+def unique_names(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    result: dict[str, Any] = {}
+    for name, value in pairs:
+        if name in result:
+            raise ValueError(f'an object has the name "{name}" twice')
+        result[name] = value
+    return result
 
 
 def may_lose_digits(data: bytes) -> bool:

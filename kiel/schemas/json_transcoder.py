@@ -14,7 +14,7 @@ from kiel.schemas.avro.unions import AmbiguousValue
 from kiel.schemas.base_format import Read, RegistryFormat, Write
 from kiel.schemas.registry import Registry, ResolvedSchema, SchemaSource
 from kiel.schemas.wire_format import Headers
-from kiel.serde.record_serialization import from_json
+from kiel.serde.record_serialization import loads_utf8
 lazy from kiel.schemas import protobuf_json
 
 # Where a text comes from
@@ -84,7 +84,8 @@ class JsonTranscoder(RegistryFormat[bytes]):
 
     def _compile_writer(self, schema: ResolvedSchema) -> Write:
         if schema.kind == "PROTOBUF":
-            return protobuf_json.compile_writer(schema)
+            write_message = protobuf_json.compile_writer(schema)
+            return lambda text: write_message(text, getattr(text, "origin", JSON) == CSV)
         if schema.kind == "JSON":
             return _json_schema_writer(schema, self._validate)
         root = AvroSchema(schema).root
@@ -140,7 +141,7 @@ def _json_schema_writer(schema: ResolvedSchema, validate: bool) -> Write:
         if is_string and not text.lstrip().startswith(b'"') and not _is_document(text):
             return write(text.decode())
         try:
-            data = write(from_json(text))
+            data = write(loads_utf8(text, object_pairs_hook=exact_json.unique_names))
         except ValueError:
             if _is_document(text):
                 raise

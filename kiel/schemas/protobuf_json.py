@@ -5,19 +5,19 @@ JSON cannot express unknown fields, so a dump also has each payload. A restore s
 
 import copy
 import re
+import sys
 import warnings
 from base64 import b64decode, b64encode
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 from zlib import crc32
 
 from kiel import libraries
-from kiel.schemas import model_adapters, protobuf_outline, wire_format
-from kiel.schemas.base_format import Write
+from kiel.schemas import exact_json, model_adapters, protobuf_outline, wire_format
+from kiel.schemas.avro.json_representation import read_cell
 from kiel.schemas.model_adapters import FieldError
 from kiel.schemas.protobuf import MessageReader
 from kiel.schemas.registry import ResolvedSchema
-from kiel.serde.record_serialization import loads_utf8
 lazy from kiel.schemas import protobuf_classes
 
 with libraries.required("protobuf"):
@@ -71,16 +71,16 @@ def _to_plain(value: Any, has_defaults: bool) -> Any:
     return ({} if is_well_known else _to_plain(rest, has_defaults)) | convert(separate)
 
 
-def compile_writer(schema: ResolvedSchema) -> Write:
+def compile_writer(schema: ResolvedSchema) -> Callable[[bytes, bool], bytes]:
     """Return a function that encodes JSON as the message indexes and the payload of one of the schema's messages."""
     classes = protobuf_classes.build(schema)
     paths = protobuf_outline.message_paths(schema.text)
     fields = {name: kind.DESCRIPTOR.fields for name, kind in classes.items() if "." not in name}
     top_level = {name: {key for each in fields[name] for key in (each.name, each.json_name)} for name in fields}
 
-    def write(text: bytes) -> bytes:
+    def write(text: bytes, is_csv: bool) -> bytes:
         types = getattr(text, "types", {})
-        value = loads_utf8(text)
+        value = exact_json.loads(text)
         name = choose(value, types.get(""))
         kind = classes[name]
         indexes = wire_format.message_indexes(paths[name])
@@ -88,15 +88,16 @@ def compile_writer(schema: ResolvedSchema) -> Write:
             payload = b64decode(types["payload"], validate=True)
             # The target's schema may add or omit fields, but must give the others the same values.
             by_number = _to_plain(kind.FromString(payload), True)
-            if by_number == value or _is_part(_to_plain(_parse(value, kind, True), False), by_number):
+            if by_number == value or _is_part(_to_plain(_parse(value, kind, skips_unknown=True), False), by_number):
                 return indexes + payload
         if "unknown_fields" in types:
             raise ValueError(
                 "the record has unknown fields, which would be lost because its JSON was edited or the schema's field "
                 'numbers differ; remove "unknown_fields" from the line to send it without them'
             )
-        _check(kind.DESCRIPTOR, value)
-        return indexes + _parse(value, kind, False).SerializeToString()
+        if is_csv and isinstance(value, dict):
+            value = {column: read_cell(value[column], lambda each: _parse({column: each}, kind))[0] for column in value}
+        return indexes + _parse(value, kind).SerializeToString()
 
     def choose(value: Any, wanted: str | None) -> str:
         """Without a name, use the first message, as Confluent's tools do, unless another may be meant."""
@@ -115,10 +116,15 @@ def compile_writer(schema: ResolvedSchema) -> Write:
     return write
 
 
-def _parse(value: Any, kind: Any, skips_unknown: bool) -> Any:
+def _parse(value: Any, kind: Any, skips_unknown: bool = False) -> Any:
+    _check(kind.DESCRIPTOR, value)
     # protobuf decodes standard Base64 with urlsafe_b64decode(), which Python 3.15 warns about.
     with warnings.catch_warnings(action="ignore", category=FutureWarning):
-        return json_format.ParseDict(value, kind(), skips_unknown, kind.DESCRIPTOR.file.pool)
+        try:
+            return json_format.ParseDict(value, kind(), skips_unknown, kind.DESCRIPTOR.file.pool)
+        except json_format.ParseError as error:
+            # That list has the camel-case names, which the commands neither print nor match.
+            raise ValueError(str(error).partition("\n Available Fields")[0]) from None
 
 
 def _is_part(part: Any, whole: Any) -> bool:
@@ -144,17 +150,25 @@ def _check(descriptor: Any, value: Any) -> None:
         try:
             for item in items:
                 _check_item(field, item)
-        except ValueError as error:
+        except (ValueError, KeyError) as error:
             raise model_adapters.inside(field.name, error) from None
 
 
 def _check_item(field: Any, item: Any) -> None:
     if field.message_type and field.message_type.file.name == "google/protobuf/wrappers.proto":
         field = field.message_type.fields[0]
-    if field.message_type and field.message_type.file.package != WELL_KNOWN:
-        _check(field.message_type, item)
+    message = field.message_type
+    if message and message.full_name == "google.protobuf.Any" and isinstance(item, dict) and "@type" in item:
+        message = message.file.pool.FindMessageTypeByName(str(item["@type"]).rpartition("/")[2])
+    largest = {field.TYPE_FLOAT: 3.4028235e38, field.TYPE_DOUBLE: sys.float_info.max}.get(field.type)
+    if message and message.file.package != WELL_KNOWN:
+        _check(message, item)
     elif field.enum_type and type(item) not in (str, int):
         raise FieldError("expected the name or number of an enum value")
+    elif not message and isinstance(item, bool) != (field.type == field.TYPE_BOOL):
+        raise FieldError("true and false require a bool field" if isinstance(item, bool) else "expected true or false")
+    elif largest and str(item)[-1:].isdigit() and abs(float(str(item))) > largest:
+        raise FieldError("the number is out of range")
     elif field.type == field.TYPE_BYTES and not re.fullmatch(r"[\w+/-]*=*", str(item), re.ASCII):
         raise FieldError("expected Base64")
     elif field.cpp_type in (field.CPPTYPE_INT64, field.CPPTYPE_UINT64) and re.search(r"\d[.eE]", str(item)):

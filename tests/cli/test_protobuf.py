@@ -1,9 +1,13 @@
 """The commands read and write Protobuf as JSON, without a generated class."""
 
+import asyncio
 import json
+import pathlib
+import re
 
 import pytest
 
+import kiel
 from kiel.schemas import Protobuf, Registry
 from tests.support.proto_files import ORDER_V1, ORDER_V2, full_order, generated
 from tests.support.schemas import framed
@@ -12,6 +16,11 @@ pytestmark = pytest.mark.real_time
 
 # Field 99, which no schema defines
 UNKNOWN = b"\x98\6\1"
+PARCEL = """syntax = "proto3"; package shop; import "google/protobuf/any.proto";
+message Parcel {
+  string item = 1; bool gift = 2; optional int32 unit_count = 3; float weight = 4; double price = 5;
+  repeated float sizes = 6; Parcel inner = 7; google.protobuf.Any detail = 8;
+}"""
 
 
 @pytest.fixture
@@ -129,6 +138,57 @@ def test_json_that_does_not_fit_is_reported_and_not_sent(run, send, kiel_cluster
         assert report.startswith(f"line {number}: ") and cause in report
 
 
+@pytest.mark.parametrize(
+    "line, cause",
+    [
+        ('{"weight": true}', "field weight: true and false require a bool field"),
+        ('{"sizes": [1, false]}', "field sizes: true and false require a bool field"),
+        ('{"detail": {"@type": "a/shop.Parcel", "price": true}}', "field detail.price: true and false require"),
+        ('{"weight": "1e60"}', "field weight: the number is out of range"),
+        ('{"weight": 1%s}' % ("0" * 40), "field weight: the number is out of range"),
+        ('{"price": "-1e999"}', "field price: the number is out of range"),
+        ('{"inner": {"item": "a", "item": "b"}}', 'the name "item" twice'),
+    ],
+)
+def test_value_is_not_sent_changed(run, send, kiel_cluster, line, cause):
+    send(generated("Parcel", PARCEL)())
+    status, _, err = run("produce orders", line, '{"weight": "Infinity", "price": 1e300}')
+    assert status == 1 and err.startswith("line 1: ") and cause in err
+    assert len(kiel_cluster.values("orders", bytes)) == 2
+
+
+def test_unknown_field_is_reported_in_one_sentence(run, send):
+    send(generated("Parcel", PARCEL)())
+    assert run("produce orders", {"colour": 1})[2].endswith('has no field named "colour" at "Parcel".\n')
+
+
+def test_csv_cell_is_read_as_its_field_requires(run, send, kiel_cluster):
+    parcel = generated("Parcel", PARCEL)
+    send(parcel())
+    rows = (
+        "item,gift,unit_count,weight,sizes,inner",
+        'true,TRUE,7.0,1.5,"[1,2]",{}',
+        "007,false,,,,",
+        ",,0,,,",
+        "a,yes,,,,",
+    )
+    status, _, err = run("produce orders --format csv --header-line 1", *rows)
+    assert status == 1 and err.startswith("line 5: ") and err.endswith("field gift: expected true or false\n")
+    assert [parcel.FromString(each[1:]) for each in payloads(kiel_cluster, "orders")[1:]] == [
+        parcel(item="true", gift=True, unit_count=7, weight=1.5, sizes=[1, 2], inner={}),
+        parcel(item="007"),
+        parcel(unit_count=0),
+    ]
+
+
+def test_restore_without_a_subject_says_how_to_register_the_schema(run, send):
+    send(generated("Money")(cents=1))
+    dump = run("consume orders -e --format json")[1]
+    for flags, cause in ("", "subject copy-value"), (" --schema-file order.proto", "only Avro and JSON Schema"):
+        status, _, err = run("produce copy --restore" + flags, *dump)
+        assert status == 1 and cause in err and "register a Protobuf schema with the registry's API" in err
+
+
 def test_message_must_be_named_unless_only_the_first_fits(run, send, kiel_cluster):
     send(generated()(), key=generated()())
     for flags, document in ("", {"id": 1}), ("", {"reason": "a"}), (" --schema-message Sale", {}):
@@ -156,22 +216,56 @@ def test_bad_record_or_schema_is_named(run, send, kiel_cluster, kiel_registry, l
     logbook.expect("orders[0] is held at offset 2")
 
 
-def test_dead_letter_is_found_and_corrected(run, send, kiel_cluster, monkeypatch):
+def test_unknown_id_does_not_hold_a_dead_letter_topic(run, send, kiel_cluster, monkeypatch):
     monkeypatch.setattr("kiel.schemas.registry.DEFAULT_MISSING_SECONDS", 0.01)
     for number in 6, 7:
         send(generated("Refund")(id=number, reason="wrong"))
     kiel_cluster.create_topic("dlq.billing.orders", 1)
-    # An unknown id must not hold the topic, although it has no subject.
     for value in framed(99, b"\0"), *kiel_cluster.values("orders", bytes):
         kiel_cluster.produce(
             "dlq.billing.orders", value, key="ann", serializer=bytes, headers={"__dlq.errors.topic": "orders"}
         )
     _, (line,), err = run("consume dlq.billing.orders -e --where id=7 --format json")
     assert "offset 0" in err and "schema id 99" in err
-    line["value"] = line["value"].replace("wrong", "right")
-    assert run("produce orders --restore --any-partition", line)[0] == 0
-    corrected = kiel_cluster.records("orders", bytes)[-1]
-    assert (corrected.key, corrected.value[5:]) == (b"ann", b"\2\2\x08\7\x12\5right")
+    assert json.loads(line["value"])["id"] == "7"
+
+
+def test_manual_corrects_a_dead_letter_in_its_original_partition(kiel_cluster, kiel_registry, kiel_cli, logbook):
+    manual = (pathlib.Path(__file__).parents[2] / "docs/schemas.rst").read_text()
+    recipe = manual.partition("resend a dead letter::")[2].replace("\\\n", "").replace("URL", kiel_registry.url)
+    find, resend = re.findall(r"^ +kiel (.*)", recipe, re.MULTILINE)[:2]
+    kiel_cluster.create_topic("orders", 3)
+    kiel_cluster.create_topic("dlq.billing.orders", 1)
+    refunds = Protobuf(Registry(kiel_registry.url), generated("Refund"))
+    # No partitioner puts a key in all three partitions.
+    for number in 6, 7, 8:
+        refund = generated("Refund")(id=number, reason="wrong")
+        kiel_cluster.produce("orders", refund, "ann", number % 3, headers={"source": "web"}, serializer=refunds)
+
+    async def reject(record):
+        raise kiel.Reject("wrong reason")
+
+    async def bill():
+        async with kiel.ManagedConsumer(kiel_cluster.bootstrap, "billing", ["orders"], deserializer=bytes) as consumer:
+            done = consumer.stop_at("orders")
+            processing = asyncio.ensure_future(consumer.process(reject, on_failure="dead-letter"))
+            await done
+        await processing
+
+    asyncio.run(bill())
+    logbook.expect("wrong reason")
+    for number in 6, 7, 8:
+        line = json.loads(kiel_cli(kiel_cluster, *find.replace("id=7", f"id={number}").partition(">")[0].split())[1])
+        (partition,) = [each["value"] for each in line["headers"] if each["name"] == "__dlq.errors.partition"]
+        line["value"] = line["value"].replace("wrong", "right")
+        line["headers"] = [each for each in line["headers"] if not each["name"].startswith(("__dlq.", "kiel."))]
+        command = resend.replace("fix.jsonl", "").replace("PARTITION", partition).split()
+        assert kiel_cli(kiel_cluster, *command, data=json.dumps(line).encode())[::2] == (0, "")
+    corrected = [each for each in kiel_cluster.records("orders", refunds) if each.value.reason == "right"]
+    assert sorted((each.value.id, each.partition, each.key, list(each.headers)) for each in corrected) == [
+        (number, number % 3, b"ann", [("source", b"web")]) for number in (6, 7, 8)
+    ]
+    assert len(kiel_cluster.records("dlq.billing.orders", bytes)) == 3
 
 
 def test_skip_prints_json_that_can_be_restored(run, send, kiel_cluster, kiel_cli, kiel_registry, ini):

@@ -150,6 +150,10 @@ def test_properties_file_names_the_registry_and_its_credentials(run, ini, tmp_pa
         path.write_text(f"schema.registry.url={server.url}\n{prefix}basic.auth.user.info=secret\n")
         status, _, err = run("consume orders -e" + flags)
         assert status == 1 and "basic.auth.user.info" in err and "secret" not in err
+
+        path.write_text("schema.registry.url=" + server.url.replace("//", "//KEY:secret@"))
+        status, _, err = run("consume orders -e" + flags)
+        assert status == 1 and "basic.auth.user.info" in err and "secret" not in err
     logbook.expect("HTTP 401")
 
 

@@ -100,3 +100,23 @@ def test_hand_written_value_of_an_ambiguous_union_is_refused(produce, kiel_regis
     flags = "--restore", "--schema-registry", kiel_registry.url, "--schema-file", schema
     status, errors, sent = produce(b'{"value": {"event": {"id": 7}}}', *flags)
     assert (status, sent) == (1, []) and "line 1" in errors and "Refunded" in errors
+
+
+@pytest.mark.parametrize("schema, kind", [(record("Order", id="int"), "AVRO"), ({"type": "object"}, "JSON")])
+@pytest.mark.parametrize("line, flags", [(b'{"id":1,"id":2}', []), (b'{"value": {"id":1,"id":2}}', ["--restore"])])
+def test_repeated_name_is_refused_with_a_schema(produce, kiel_registry, schema, kind, line, flags):
+    kiel_registry.register("t-value", schema, kind)
+    status, errors, sent = produce(line, *flags, "--schema-registry", kiel_registry.url)
+    assert (status, sent) == (1, []) and "line 1" in errors and 'the name "id" twice' in errors
+
+
+@pytest.mark.parametrize(
+    "field, cause",
+    [
+        (b'"partition": 9', "no partition 9, which line 3 names"),
+        (b'"timestamp": 1700000000', "line 3 needs a timestamp in milliseconds"),
+    ],
+)
+def test_line_that_stops_a_restore_is_named(produce, field, cause):
+    status, errors, sent = produce(b'{"value": 1}\n\n{"value": 2, %s}\n{"value": 3}\n' % field, "--restore")
+    assert (status, sent) == (1, []) and "nothing was sent from line 1 on" in errors and cause in errors

@@ -118,21 +118,7 @@ class CsvChecks(JsonChecks):
 
     def field(self, node: AvroType) -> Check:
         inner = self.of(node)
-
-        def check(value: Any, source: Any = OWN) -> Any:
-            if not isinstance(value, str):
-                return inner(value)
-            errors = []
-            for reading in _readings(value):
-                try:
-                    return inner(reading)
-                except AmbiguousValue:
-                    raise
-                except INVALID as error:
-                    errors.append(error)
-            raise errors[-1]
-
-        return check
+        return lambda value, source=OWN: read_cell(value, inner)[1]
 
     def _parse(self, node: AvroType, value: Any) -> Any:
         if node.logical and node.kind in ("int", "long") and isinstance(value, str) and _REAL.fullmatch(value):
@@ -141,6 +127,20 @@ class CsvChecks(JsonChecks):
                 raise unions.unexpected(node, value)
             value = f"{value[:4]}-{value[4:6]}-{value[6:]}"
         return super()._parse(node, value)
+
+
+def read_cell(cell: Any, check: Check) -> tuple[Any, Any]:
+    """Return the first reading of a CSV cell that `check` accepts, and the result of that check."""
+    errors = []
+    readings = _readings(cell) if isinstance(cell, str) else [cell]
+    for reading in readings:
+        try:
+            return reading, check(reading)
+        except AmbiguousValue:
+            raise
+        except INVALID as error:
+            errors.append(error)
+    raise errors[-1]
 
 
 def _readings(cell: str) -> Iterator[Any]:
