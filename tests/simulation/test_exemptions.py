@@ -1,5 +1,6 @@
 """A check may exempt only what the manual allows, and quotes that rule as ``Manual: "sentence"``."""
 
+import ast
 import re
 
 from tests.simulation.command import ROOT
@@ -11,8 +12,17 @@ def plain(text):
     return " ".join(re.sub(r"[`*#]", "", text).lower().split())
 
 
+def reference_docstrings():
+    """Yield the docstrings of the public names in the modules whose classes the API reference shows."""
+    for name in "clients/consumer", "clients/group", "clients/transaction/__init__", "share/consumer", "table/__init__":
+        for node in ast.walk(ast.parse((ROOT / f"kiel/{name}.py").read_bytes())):
+            if isinstance(node, (ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef)) and node.name[0] != "_":
+                yield ast.get_docstring(node) or ""
+
+
 def test_each_quoted_rule_is_in_the_manual():
-    manual = plain(" ".join(path.read_text(encoding="utf-8") for path in (ROOT / "docs").glob("*.rst")))
+    pages = [path.read_text(encoding="utf-8") for path in (ROOT / "docs").glob("*.rst")]
+    manual = plain(" ".join([*pages, *reference_docstrings()]))
     sources = " ".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests/simulation").glob("*/*.py"))
     quotes = re.findall(r'manual: "([^"]+)"', plain(sources))
     assert quotes

@@ -219,7 +219,7 @@ def _could_commit(history, delivery, acknowledgement, until):
     """Whether a member had the time and the connection to commit a record before its partition moved.
 
     Manual: "A rebalance waits up to rebalance_drain_ms for the other topics".
-    Manual: "After a crash or a session timeout, records since the last commit are redelivered".
+    Manual: "The records since its last commit are redelivered".
     """
     return _is_within_drain(history, acknowledgement) and is_undisturbed(
         history, delivery.process, delivery.time, until
@@ -267,7 +267,7 @@ def graceful_handover_repeats_nothing(history):
             if event.kind == events.GRANTED:
                 former_owners = delivered.keys() - {event.process}
             elif event.kind == events.SAVED and event.process in former_owners:
-                # Manual: "a member that has lost a partition may still be handling its last batch".
+                # Manual: "a repeat, as from a member that has lost the partition".
                 settled = {key: each for key, each in settled.items() if each[0].offset < event.offset}
             elif event.kind == events.STARTED:
                 held.clear()

@@ -20,7 +20,7 @@ class _Reader:
         # Whether another process has been granted the partition since this one's last start
         self.is_replaced = False
         self._partition = partition
-        # Manual: "A call that is pending at a seek() or pause() still returns the records that it has already taken".
+        # Manual: "A pending call still returns the records that it has already taken".
         self._sought_at = -math.inf
         self._before_seek = set()
         # The positions that a pending offset reset may move it to
@@ -151,7 +151,7 @@ def every_record_is_acknowledged(history):
 
 
 def paused_partitions_deliver_nothing(history):
-    """Manual: "A call that is pending at a seek() or pause() still returns the records that it has already taken".
+    """Manual: "A pending call still returns the records that it has already taken".
 
     The application cannot see the calls of consume_until_closed().
     Manual: "A batch that is still being deserialized, as in on_error, may keep the records that it already has".

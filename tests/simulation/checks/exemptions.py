@@ -22,7 +22,7 @@ def faults_during(history, start, end=None):
 def is_disturbed(history, process, start, end):
     """Whether the process crashed, froze or closed in haste in this period, or the cluster or network had a fault.
 
-    Manual: "After a crash or a session timeout, records since the last commit are redelivered".
+    Manual: "The records since its last commit are redelivered".
     """
     has_fault = any(name not in _PROCESS_FAULTS for name in faults_during(history, start, end))
     return has_fault or process in history.subjects(DISTURBED, start - AFTERMATH_SECONDS, end)

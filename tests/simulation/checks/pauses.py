@@ -49,7 +49,7 @@ def reset_replays_exactly_its_range(history):
     """A fault after the pause may repeat a record of the range, as it may any other.
 
     During the pause, only the last commit of a process that has crashed or had no time to close is exempt.
-    Manual: "Kafka cannot reject a commit that is already in flight".
+    Manual: "A commit that the network delays until its partition has a new owner can move the committed offset back".
     """
     for pause, period in zip(_periods(history, GROUP_PAUSED), _periods(history, REPLAYING)):
         senders = history.subjects(ABANDONED_COMMIT, pause.start, period.end)

@@ -54,7 +54,7 @@ def _unordered_periods(history, finished):
 def keys_keep_their_order(history):
     """A record may be redelivered, but never starts before the older records of its key have finished once.
 
-    Manual: "Records without a key have no order".
+    Manual: "and records without a key concurrently".
     """
     finished = collections.defaultdict(lambda: math.inf)
     ends = [(each, call.ended_at) for call in history.calls if call.outcome == SUCCEEDED for each in call.record_ids]
@@ -271,11 +271,11 @@ def _was_free(history, job, call, earlier):
     """Whether the member of `call` could have started the job at once. `earlier` are its calls until then.
 
     Manual: "New records still get their first attempt at once, until the buffer is full".
-    Manual: "max_records_per_second limits each group member's handler calls".
+    Manual: "rate limit for this member's handlers, including retries".
     Manual: "Up to concurrency (100) handlers run on the event loop".
     Manual: "Records with the same key and partition run sequentially".
-    Manual: "A handler starts only while its partition is assigned and not paused, and the member's session is valid".
-    Manual: "If the deserializer reports an outage, kiel holds the partition".
+    Manual: "While a partition is paused or the member's session is in doubt, its records wait".
+    Manual: "the partition is held at that record and retried with backoff".
     """
     options = call.options
     period = job.produced_at, call.began_at
@@ -351,7 +351,7 @@ def outages_keep_batches_together(history):
     """In a full outage, the first retry of a batch is a batch, unless the circuit breaker probes.
 
     Manual: "Failed records are retried one at a time, at most a second apart".
-    Manual: "It counts retries, and every record of a batch".
+    Manual: "counts every record of a batch".
     """
     first = {}
     for call in history.calls:

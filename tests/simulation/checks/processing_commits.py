@@ -193,7 +193,7 @@ def _is_fenced_by_successor(history, process):
 
 
 def _may_repeat(history, job_id, copies, first, success, repeat):
-    """Manual: "After a crash or a session timeout, records since the last commit are redelivered".
+    """Manual: "The records since its last commit are redelivered".
     Manual: "A fault can leave two copies of a record in the retry topics".
     """
     if _is_fenced_by_successor(history, success.process):

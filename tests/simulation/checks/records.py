@@ -52,7 +52,7 @@ def acknowledged_records_are_stored(history):
 
 
 def failed_records_are_absent(history):
-    """Manual: "Inside a transaction, only the commit decides whether a record is visible"."""
+    """Manual: "Only the commit makes a record visible"."""
     copies = history.copies()
     for record in history.records:
         if record.outcome == FAILED and not record.is_transactional:

@@ -45,7 +45,7 @@ def _periods(history, period_kinds, kinds):
 def unconfirmed_member_commits_nothing(history):
     """A commit is judged by when it left the member, whether or not the session has survived.
 
-    Manual: "Kafka cannot reject a commit that is already in flight".
+    Manual: "A commit that the network delays until its partition has a new owner can move the committed offset back".
     """
     for period, commits in _periods(history, (UNCONFIRMED,), (events.STORED, events.STORED_LATE)):
         yield APPLIED
@@ -59,7 +59,7 @@ def unconfirmed_member_delivers_nothing(history):
     """This includes the calls that were already waiting, unless they completed just before a freeze.
 
     The application then receives their records as soon as it thaws.
-    Manual: "a member that has lost a partition may still be handling its last batch".
+    Manual: "a repeat, as from a member that has lost the partition".
     """
     for period, deliveries in _periods(history, (UNCONFIRMED, SILENT), (events.DELIVERED,)):
         yield APPLIED

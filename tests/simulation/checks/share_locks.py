@@ -37,7 +37,7 @@ def was_frozen(history, worker, start, end):
 def _was_absent(delivery, until):
     """Whether the worker exceeded max_poll_interval_ms while it had the delivery.
 
-    Manual: "After max_poll_interval_ms without a call, kiel releases the batch".
+    Manual: "after this long without a consume call, the consumer releases its records".
     """
     worker = delivery.worker
     starts = [each.start for each in worker.calls[1:]] + [NEVER]
@@ -71,8 +71,7 @@ def may_have_lost_lock(history, run, delivery, until):
 def _is_cut_short(delivery):
     """Whether the worker stopped too abruptly to send the application's verdict.
 
-    Manual: "Acknowledgements that close() cannot send within its timeout_ms are lost, so their records are
-    redelivered".
+    Manual: "Acknowledgements that it cannot send in that time are lost, so their records are redelivered".
     Manual: "Cancelling its Future cancels the handlers and commits the finished records; the consumer stays open and
     redelivers the rest".
     """

@@ -137,7 +137,7 @@ def waits_return_with_their_writes(history, run, reader):
     """A later incarnation includes all that remains of a write. wait_for() needs a table that knows its incarnation.
 
     Manual: "once it notices the new topic. Until then, wait_for() may return early".
-    Manual: "catch_up() misses a new partition if the brokers that it asks do not list it yet".
+    Manual: "it misses a new partition that the brokers it asks do not list yet".
     """
     for wait in (each for each in reader.waits if INCARNATION in (each.contents or ())):
         if _was_misled(history, run, reader, wait):

@@ -21,7 +21,7 @@ async def isolated_broker(world, random):
     cluster = world.cluster
     state = cluster.state
     if len(state.live_brokers()) < 2 or world.settings.producer.get("required_acks", -1) != -1:
-        # Manual: "an isolated leader keeps accepting records, and discards them when it rejoins"
+        # Manual: "keeps accepting records, and discards them when it rejoins"
         return
     broker = _busy_broker(state, random)
     isolate(world, broker, random)

@@ -267,7 +267,7 @@ class Ownership:
     def _is_late(self, connection, tp, offset, sent_at):
         """Whether an owner sent the commit, but could not wait for it: its connection, session or time ran out.
 
-        Manual: "Kafka cannot reject a commit that is already in flight".
+        Manual: "A commit that the network delays until its partition has a new owner".
         """
         process = connection.socket.process
         for tenure in self._tenures[process, tp]:

@@ -135,7 +135,7 @@ class Transactor:
             raise
 
     async def _learn_outcome(self, transaction, recorded):
-        """Manual: "immediately to learn the outcome"."""
+        """Manual: "It waits for a pending commit and reports the outcome"."""
         try:
             await transaction.abort()
         except kiel.UsageError:
