@@ -213,7 +213,8 @@ def test_bad_record_or_schema_is_named(run, send, kiel_cluster, kiel_registry, l
     skipped, *rest = err.splitlines()
     assert "offset 1" in skipped and "indexes [2]" in skipped
     assert "shop/money.proto: File not found" in rest[-1]
-    logbook.expect("orders[0] is held at offset 2")
+    (warning,) = logbook.expect("orders[0] is held at offset 2")
+    assert warning.endswith("reading stops with this error")
 
 
 def test_unknown_id_does_not_hold_a_dead_letter_topic(run, send, kiel_cluster, monkeypatch):
