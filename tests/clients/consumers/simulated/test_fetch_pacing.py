@@ -58,6 +58,23 @@ def test_sustained_traffic_needs_one_fetch_per_broker_and_pause(rate):
     assert max(feed.latencies) <= 0.035
 
 
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_stalls_do_not_prevent_the_pauses(brokers):
+    async def main(world):
+        async def stall():
+            while True:
+                await asyncio.sleep(0.3)
+                for connection in world.network.connections:
+                    connection.responses.held_until = world.network.loop.time() + 0.12
+
+        async with reading(world) as (feed, _), running(feed.run(500), stall()):
+            await asyncio.sleep(2 * WARM_UP_SECONDS)
+            await feed.measure(0.6)
+            return feed.requests["fetch"]
+
+    assert simulate(main, brokers) <= brokers * 0.6 / PAUSE_SECONDS
+
+
 def test_backlog_at_the_start_does_not_postpone_the_pauses():
     async def main(world):
         for partition in range(4):
