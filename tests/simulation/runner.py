@@ -10,7 +10,7 @@ import sys
 import traceback
 
 from kiel import KielError
-from tests.simulation import checks, faults
+from tests.simulation import automatic_pacing, checks, faults
 from tests.simulation.determinism import deterministic
 from tests.simulation.history import History
 from tests.simulation.network import Network
@@ -120,8 +120,9 @@ async def _run_world(seed, history, network):
 
 
 async def _run_workload(world):
-    await WORKLOADS[world.settings.workload].run(world)
-    await asyncio.gather(*(process.task for process in world.processes))
+    with automatic_pacing.for_light_traffic(world):
+        await WORKLOADS[world.settings.workload].run(world)
+        await asyncio.gather(*(process.task for process in world.processes))
 
 
 def _check_leaks(world):

@@ -6,7 +6,7 @@ Every workload gets short timeouts, which a few seconds of faults exceed. A vari
 import dataclasses
 import random
 
-from tests.simulation import setting_ranges
+from tests.simulation import automatic_pacing, setting_ranges
 from tests.simulation.checks import wrong_broker
 from tests.simulation.checks.commits import HARMLESS_FAULTS
 from tests.simulation.faults import FAULTS, OPTIONAL_FAULTS
@@ -140,6 +140,8 @@ def choose(seed):
     if workload.is_varied:
         _draw_from_ranges(settings, source, workload.fixed_settings)
     settings.consumer["fetch_interval_ms"] = setting_ranges.draw_fetch_interval(random.Random(f"{seed} fetch interval"))
+    if automatic_pacing.is_drawn(seed):
+        settings.consumer["fetch_interval_ms"] = settings.consumer["fetch_interval_ms"] or None
     settings.client["fast_failover"] = random.Random(f"{seed} fast failover").random() < FAST_FAILOVER_SHARE
     if faults and not is_mild and settings.brokers > 1 and "dead_host" not in workload.excluded_faults:
         _draw_dead_host(settings, workload, random.Random(f"{seed} dead host"))

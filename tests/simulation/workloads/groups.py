@@ -83,7 +83,8 @@ def without_defaults(settings):
 def consumer_settings(process, **settings):
     chosen = process.world.settings
     settings = without_defaults({"deserializer": bytes, **chosen.consumer, **_ASSIGNORS[chosen.assignor], **settings})
-    settings["fetch_interval_ms"] = min(settings["fetch_interval_ms"], settings["max_wait_time"] / 2)
+    if settings["fetch_interval_ms"]:
+        settings["fetch_interval_ms"] = min(settings["fetch_interval_ms"], settings["max_wait_time"] / 2)
     if chosen.assignor == "KIP-848":
         # The group's config replaces it.
         del settings["heartbeat_interval_ms"]
