@@ -19,6 +19,8 @@ from benchmarks.meter import Meter  # noqa: E402
 
 # Only Linux has it.
 STATUS = "/proc/self/status"
+# A busy event loop is free for this long at a time.
+UNBLOCKED_SECONDS = 0.001
 
 
 def main(job):
@@ -30,9 +32,6 @@ def main(job):
     result = {"import_ms": 1000 * (time.perf_counter() - began)}
     if job.work is None:
         return result
-    if job.module == "with_kiel":
-        # A first use on the running event loop would add its imports to the lag and the garbage collections.
-        from kiel import GroupedConsumer, ManagedConsumer, Producer, SingleConsumer  # noqa: F401
     meter = Meter(job.total, job.seconds, job.value.encode("ascii"), job.warm_up)
     work = getattr(client, job.work)
     if job.beside_web:
@@ -53,8 +52,16 @@ def main(job):
 
 
 async def _await_passes(work, job, meter):
+    if job.blocked_ms:
+        _block_repeatedly(job.blocked_ms / 1000)
     for _ in meter.passes():
         await work(_with_new_group(job), meter)
+
+
+def _block_repeatedly(seconds):
+    """Imitate request handlers. They sleep instead of computing, so that their work is not counted as CPU time."""
+    time.sleep(seconds)
+    asyncio.get_running_loop().call_later(UNBLOCKED_SECONDS, _block_repeatedly, seconds)
 
 
 def _with_new_group(job):

@@ -22,6 +22,7 @@ The job that a process gets (benchmarks/measure.py) is made of JOB, the client's
 - ``yields``: whether aiokafka's consume loop yields to the event loop after each batch
 - ``until_closed``: whether kiel's consume loop is ``consume_until_closed()``
 - ``replicated``: whether it runs on three brokers
+- ``blocked_ms``: how long other work blocks the event loop at a time
 """
 import collections
 
@@ -62,7 +63,7 @@ JOB = {
     "value": "x" * 100, "handler_ms": 0, "at_once": 1000, "warm_up": 0.15, "grouped": False,
     "transactional_id": "benchmark", "transaction_size": None, "link": "plain", "json": False, "sampled": False,
     "idempotent": False, "isolation_level": "read_uncommitted", "package": "benchmarks.clients", "yields": False,
-    "live_rate": None, "settings": {}, "until_closed": False, "replicated": False,
+    "live_rate": None, "settings": {}, "until_closed": False, "replicated": False, "blocked_ms": 0,
 }  # fmt: skip
 
 
@@ -199,7 +200,7 @@ def _others():
     # Rare keys run concurrently at first. The hot keys set the pace only after the warm-up.
     by_zipf, job = Data(6, 600000, batch=10000, keys=10000), dict(job, warm_up=1.5)
     yield Scenario("zipf-waiting", "1,000 handlers of 100 ms, Zipf keys", by_zipf, (KIEL,), job)
-    yield Scenario("import", "Import the client", ONE, THREE, {"work": None})
+    yield Scenario("import", "Import a consumer", ONE, THREE, {"package": "benchmarks.clients.imports", "work": None})
     for count in (10, 1000):
         title = "Consume {:,} partitions".format(count)
         yield Scenario("partitions-%d" % count, title, Data(count, 3000000, batch=500), (KIEL,), {})
@@ -215,9 +216,11 @@ CONSUME_LOOPS = [
     _until_closed("until-closed-backlog", "consume_until_closed()", GROUPED_LOOP),
 ]
 LIVE_500, LIVE_5000 = _live(500), _live(5000)
+BUSY_LOOP = dict(LIVE_500.job, blocked_ms=2)
 LIVE = [
     LIVE_500,
     LIVE_5000,
+    Scenario("live-busy", "500 records/s, busy event loop", LIVE_ORDERS, (KIEL, AIOKAFKA), BUSY_LOOP),
     _until_closed("until-closed-live-500", "500 records/s, consume_until_closed()", LIVE_500),
     # In a run of two seconds, a single 20 ms stall of the machine decides the p99.
     _until_closed("until-closed-live-5000", "5,000 records/s, consume_until_closed()", LIVE_5000, seconds=20),

@@ -1,8 +1,8 @@
 """kiel, under asyncio as a web application would run it."""
 import asyncio
 
-import kiel
 from benchmarks.clients import counting_handler, single_records
+from kiel import ManagedConsumer, Producer, SingleConsumer
 from kiel.groups import base_state_machine
 
 
@@ -13,7 +13,7 @@ def _tls(job):
 async def consume(job, meter):
     (topic,) = job.topics
     deserializer = None if job.json else job.loads or bytes
-    consumer = kiel.SingleConsumer(
+    consumer = SingleConsumer(
         job.brokers, deserializer=deserializer, isolation_level=job.isolation_level, **_tls(job)
     )
     await consumer.connect()
@@ -23,7 +23,7 @@ async def consume(job, meter):
 
 
 def member(job, **settings):
-    return kiel.ManagedConsumer(
+    return ManagedConsumer(
         job.brokers, job.group, job.topics, deserializer=bytes, auto_offset_reset="earliest", **settings
     )
 
@@ -38,7 +38,7 @@ async def handle(job, meter):
 
 
 async def _producer(job):
-    producer = kiel.Producer(job.brokers, serializer=bytes, **_tls(job))
+    producer = Producer(job.brokers, serializer=bytes, **_tls(job))
     await producer.connect()
     await producer.produce(job.topics[0], b"the first")
     return producer
@@ -53,7 +53,7 @@ async def produce_many(job, meter):
 
 async def transactions(job, meter):
     (topic,) = job.topics
-    producer = kiel.Producer(job.brokers, serializer=bytes, transactional_id=job.transactional_id)
+    producer = Producer(job.brokers, serializer=bytes, transactional_id=job.transactional_id)
     await producer.connect()
     async with producer.transaction():
         await producer.produce(topic, b"the first")
@@ -73,7 +73,7 @@ async def produce_paced(job, meter):
 async def echo(job, meter):
     (topic,) = job.topics
     producer = await _producer(job)
-    consumer = kiel.SingleConsumer(job.brokers, deserializer=bytes)
+    consumer = SingleConsumer(job.brokers, deserializer=bytes)
     await consumer.connect()
     await consumer.consume(topic)
 
@@ -89,7 +89,7 @@ async def quiet(job, meter):
     # (It is a minute until a member takes its group for quiet.)
     base_state_machine.RECENT_REBALANCE_SECONDS = 1.0
     # Other scenarios write to this topic. The peers start at its end by default.
-    consumer = kiel.ManagedConsumer(job.brokers, job.group, job.topics, auto_offset_reset="latest")
+    consumer = ManagedConsumer(job.brokers, job.group, job.topics, auto_offset_reset="latest")
     await consumer.connect()
     await single_records.quiet(meter, lambda: consumer.consume(job.topics[0]))
     await consumer.close()

@@ -49,8 +49,8 @@ def test_failed_scenario_keeps_the_other_results(tmpdir, monkeypatch, capsys):
     needs.kafka()
     monkeypatch.setitem(SCENARIOS, "consume-6", SCENARIOS["consume-6"]._replace(job={"work": "missing"}))
     path = str(tmpdir.join("results.json"))
-    working = ["yield-grouped", "yield-managed", "until-closed-backlog", "live-500", "until-closed-live-500"]
-    working += ["service-io", "service-txn", "produce-many"]
+    working = ["yield-grouped", "yield-managed", "until-closed-backlog", "live-500", "live-busy"]
+    working += ["until-closed-live-500", "service-io", "service-txn", "produce-many", "import"]
     options = ["--smoke", "--clients", "kiel", "--only", ",".join(["consume-6"] + working), "--save", path]
     assert main(options) == 1
     assert capsys.readouterr().out.endswith("no result: consume-6, kiel\n")

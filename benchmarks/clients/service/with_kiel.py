@@ -7,14 +7,14 @@ from typing import Any
 import msgspec
 from tornado import gen
 
-import kiel
 from benchmarks.clients import service
 from benchmarks.meter import CHUNK, Meter
 from benchmarks.orders import HEADERS
+from kiel import GroupedConsumer, ManagedConsumer, Producer, consume_until_closed
 
 
 def _member(job: Any) -> Any:
-    return kiel.ManagedConsumer(
+    return ManagedConsumer(
         job.brokers, job.group, job.topics, deserializer=msgspec.json.decode, auto_offset_reset="earliest"
     )
 
@@ -30,7 +30,7 @@ def _consume_loop(consumer: Any, topic: str, meter: Meter) -> Generator[Any, Any
 
 
 async def _consume_until(enough: Any, consumer: Any, topic: str, handler: Callable[[Any], None]) -> None:
-    consuming = kiel.consume_until_closed(consumer, topic, handler)
+    consuming = consume_until_closed(consumer, topic, handler)
     await asyncio.wait([consuming, enough], return_when=asyncio.FIRST_COMPLETED)
     await consumer.close()
     await consuming
@@ -64,11 +64,11 @@ async def values(job: Any, meter: Meter) -> None:
     """A Tornado application's consume loop. All settings are defaults, except that it starts at the backlog."""
     consumer: Any
     if job.grouped:
-        consumer = kiel.GroupedConsumer(
+        consumer = GroupedConsumer(
             job.brokers, job.group, [job.zookeeper], topics=job.topics, auto_offset_reset="earliest"
         )
     else:
-        consumer = kiel.ManagedConsumer(job.brokers, job.group, job.topics, auto_offset_reset="earliest")
+        consumer = ManagedConsumer(job.brokers, job.group, job.topics, auto_offset_reset="earliest")
     async with consumer:
         read = _handle_backlog if job.until_closed else _consume_loop
         await read(consumer, job.topics[0], meter)
@@ -84,7 +84,7 @@ def _live_loop(consumer: Any, topic: str, meter: Meter) -> Generator[Any, Any]:
 
 async def live(job: Any, meter: Meter) -> None:
     """All settings are defaults, except that it skips the records of earlier runs, as the peers do."""
-    async with kiel.GroupedConsumer(job.brokers, job.group, [job.zookeeper], auto_offset_reset="latest") as consumer:
+    async with GroupedConsumer(job.brokers, job.group, [job.zookeeper], auto_offset_reset="latest") as consumer:
         read = _handle_live if job.until_closed else _live_loop
         await read(consumer, job.topics[0], meter)
 
@@ -113,7 +113,7 @@ async def process(job: Any, meter: Meter) -> None:
 
 
 def _producer(job: Any, **settings: Any) -> Any:
-    return kiel.Producer(job.brokers, serializer=msgspec.json.encode, compression="lz4", **settings)
+    return Producer(job.brokers, serializer=msgspec.json.encode, compression="lz4", **settings)
 
 
 async def bursts(job: Any, meter: Meter) -> None:

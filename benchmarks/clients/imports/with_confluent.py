@@ -1,0 +1,1 @@
+from confluent_kafka import Consumer  # noqa: F401

@@ -1,0 +1,1 @@
+from kiel import GroupedConsumer  # noqa: F401
