@@ -22,7 +22,7 @@ from collections.abc import Iterable
 
 from kiel.exc import MOST_NAMED, partition_name
 lazy from kiel.producing.batching import Accumulator
-lazy from kiel.producing.intake import TopicState
+lazy from kiel.producing.partitioner import TopicState
 lazy from kiel.producing.producer_interface import Producer
 lazy from kiel.producing.space_line import SpaceLine
 
