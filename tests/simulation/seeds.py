@@ -36,6 +36,7 @@ _ENDS = {
     "manual": 850,
     "manual-transform": 850,
     "replay": 1200,
+    "lagging-keys": 1200,
 }
 _DEFAULT_END = 421
 SOAK_SEED_COUNT = 10000

@@ -357,7 +357,7 @@ class RetryConsumer:
             source = self._tracker.source_of(tp)
             # An unscanned retry partition may hold older records of the same key.
             is_held = source in unscanned or self._group.ownership.awaits_callback(source)
-            return not (is_held or self._tracker.is_full(tp, self._context.capacity, now))
+            return not (is_held or self._tracker.is_full(tp, self._context.capacity))
 
         for tp in self._due.take(now, has_space, self._deliver):
             if tp in self._due_times:
