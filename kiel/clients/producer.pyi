@@ -17,10 +17,6 @@ from kiel.settings import Setting
 SETTINGS: tuple[Setting, ...]
 
 class Producer(Client):
-    __slots__ = (
-        "_home", "buffer_bytes", "closing", "cluster", "delivery_timeout_ms", "key_maker", "key_serializer",
-        "max_request_bytes",
-    )  # fmt: skip
     serializer: Serializer
     key_serializer: Serializer | None
     key_maker: Callable[[Any], Any] | None
