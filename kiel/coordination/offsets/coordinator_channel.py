@@ -67,13 +67,13 @@ class CoordinatorChannel:
     def locate(self, own_coordinator: int | None, seconds: float) -> Any:
         """Ask the coordinator of a member's own group, on the connection of its commits, and so open no other.
 
-        The next call makes an ordinary lookup if that broker is unknown, does not respond within `seconds`, or names
-        one that the metadata lacks.
+        The next call makes an ordinary lookup if that connection is not open, or if the broker does not respond within
+        `seconds` or names one that the metadata lacks.
         """
         cluster = self._client.cluster
         request = GroupCoordinatorRequest(coordinator_keys=[self.group_id], key_type=GROUP)
         self._connection = None
-        if own_coordinator is None:
+        if own_coordinator is None or cluster.connected(own_coordinator, OFFSETS_LANE) is None:
             return
         try:
             # A timeout of the request itself would close that connection.
