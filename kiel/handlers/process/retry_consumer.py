@@ -177,8 +177,11 @@ class RetryConsumer:
 
     async def _redelivered(self, committed: Mapping[TP, Committed | None]) -> dict[TP, range]:
         """Return the offsets that each source partition redelivers after a reset. Omit it if that is not known yet."""
+        can_defer = self._tracker.buffer.can_defer
         reset = {
-            tp: each.offset for tp, each in committed.items() if each and commit_metadata.is_reset(each.metadata or "")
+            tp: each.offset
+            for tp, each in committed.items()
+            if each and commit_metadata.is_reset(each.metadata or "", can_defer)
         }
         found = {tp: range(0) for tp in committed if tp not in reset}
         for tp, (first, end) in (await self._reader.extents(reset)).items() if reset else ():

@@ -31,8 +31,9 @@ import zlib
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from kiel.coordination.offsets.stranded_retry_warning import MARK
+from kiel.coordination.offsets.stranded_retry_warning import KEYS_MARK, MARK
 from kiel.exc import ProtocolError
+from kiel.handlers.tracker.deferred_keys import key_hash
 from kiel.protocol.primitives import uvarint
 from kiel.protocol.records import varints
 
@@ -82,6 +83,12 @@ class CommitMetadata(NamedTuple):
         """The offset from which no record is finished."""
         return self.done[-1][1] if self.done else self.offset
 
+    def is_finished(self, offset: int, key: bytes | None) -> bool:
+        """Whether the next owner skips this record."""
+        if key is not None and offset >= self.backlogs.get(key_hash(key), offset + 1):
+            return False
+        return any(first <= offset < stop for first, stop in self.done)
+
 
 def write(
     metadata: CommitMetadata, max_characters: int = MAX_CHARACTERS, is_exact: bool = False, is_required: bool = False
@@ -126,7 +133,7 @@ def _write(metadata: CommitMetadata) -> str:
         numbers += [*_distances(offset, sorted(metadata.backlogs.values())), *hashes, *(runs if hashes else ())]
     octets = [_SMALL[number] if number < len(_SMALL) else uvarint(number) for number in numbers]
     packed = zlib.compress(b"".join(octets))
-    return MARK + base64.b64encode(packed).decode("ascii")
+    return (KEYS_MARK if metadata.backlogs else MARK) + base64.b64encode(packed).decode("ascii")
 
 
 def _distances(at: int, offsets: Iterable[int]) -> list[int]:
@@ -147,9 +154,9 @@ def _pairs(values: dict[int, int], at: int, base: int = 0) -> Iterator[int]:
         at = offset
 
 
-def is_reset(text: str) -> bool:
-    """Whether a commit with this metadata came from an offset reset, rather than from a kiel consumer."""
-    return not text.startswith((MARK, "committed by "))
+def is_reset(text: str, can_defer: bool) -> bool:
+    """Whether the commit came from an offset reset, or acts as one because its listed keys cannot be used."""
+    return not (text.startswith((MARK, "committed by ")) or (can_defer and text.startswith(KEYS_MARK)))
 
 
 def padded(text: str, max_characters: int) -> str:
@@ -187,11 +194,11 @@ def read(text: str, offset: int, end: int) -> CommitMetadata:
     the end.
     """
     nothing = CommitMetadata(offset, 0, [], {})
-    if not text.startswith(MARK):
+    if not text.startswith((MARK, KEYS_MARK)):
         return nothing
     try:
         inflate = zlib.decompressobj()
-        data = inflate.decompress(base64.b64decode(text[len(MARK) :], validate=True), _MAX_BYTES)
+        data = inflate.decompress(base64.b64decode(text[len(MARK) :].partition(" ")[0], validate=True), _MAX_BYTES)
         found = _read(_varints(data))
     except ValueError, IndexError, ProtocolError, StopIteration, zlib.error:
         return nothing

@@ -246,7 +246,9 @@ class TrackedPartitions:
     def is_idle_at(self, tp: TP, position: int) -> bool:
         """Whether the partition is tracked up to `position`, and has no unfinished record."""
         partition = self._partitions.get(tp)
-        return partition is not None and partition.position == position and not (partition.tasks or partition.overflow)
+        if partition is None or partition.position != position:
+            return False
+        return not (partition.tasks or partition.overflow or partition.lagging)
 
     def passed(self, tp: TP, position: int, is_done: bool = False) -> None:
         """Advance to `position`, past transaction markers or compacted offsets.
@@ -471,8 +473,9 @@ class TrackedPartitions:
         has_retries = partition.delay == NONE and len(partition.queues.partitions) > 1
 
         def write(metadata: commit_metadata.CommitMetadata, characters: int, is_exact: bool) -> str:
-            if has_keys and partition.lagging:
-                metadata = metadata._replace(lagging_keys=len(partition.lagging), others_offset=partition.others_offset)
+            # A key that is catching up may have no buffered record, and so be missing from `lagging`.
+            if has_keys and (count := len(partition.lagging) or len(metadata.backlogs)):
+                metadata = metadata._replace(lagging_keys=count, others_offset=partition.others_offset)
             return commit_metadata.write(metadata, characters, is_exact, has_retries)
 
         keys = max(len(partition.lagging), len(partition.overflow or ()))
