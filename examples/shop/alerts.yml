@@ -3,15 +3,7 @@ groups:
   - name: kiel-process
     rules:
       - alert: KielRecordStuck
-        expr: >
-          kiel_process_oldest_age_seconds > 600
-          unless (kiel_process_lagging_keys > 0
-                  and min_over_time(kiel_process_other_lag[5m]) < 1000)
-      - alert: KielKeyLagging
-        expr: >
-          kiel_process_oldest_age_seconds > 600
-          and kiel_process_lagging_keys > 0
-          and min_over_time(kiel_process_other_lag[5m]) < 1000
+        expr: kiel_process_oldest_age_seconds > 600
       - alert: KielCommitsBehind
         expr: kiel_process_committed_lag > 10000
         for: 10m

@@ -69,10 +69,6 @@ class Engine:
         """Return `target`, or an earlier offset if the seek would skip records that must be handled again."""
         return target
 
-    def is_rereading(self, tp: TP) -> bool:
-        """Whether it has moved the partition back, to fetch records that it did not keep in memory."""
-        return False
-
     # -- subscriptions and partitions
 
     def check_topics(self, topics: Any) -> None:

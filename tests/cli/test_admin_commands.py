@@ -82,7 +82,6 @@ def test_group_commands_list_show_lag_reset_and_delete(run, kafka, tmp_path):
     lag = json.loads(run("groups lag cli-g --json")[1])
     assert lag["cli-g"]["cli-groups"]["0"].pop("age_ms") > 0
     partition = {"committed": 1, "end": 2, "lag": 1, "owner": None, "host": None, "is_paused": False}
-    partition.update(lagging_keys=0, other_lag=1)
     assert lag == {"cli-g": {"cli-groups": {"0": partition}}}
     assert "--to POSITION" in run("groups reset cli-g")[2]
     assert "--to must be" in run("groups reset cli-g --to sometime")[2]

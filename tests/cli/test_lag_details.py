@@ -10,7 +10,6 @@ import pytest
 import kiel
 from kiel.cli.commands import group_lag, output
 from kiel.clients.admin import lag_inspector
-from kiel.handlers.tracker import commit_metadata
 from tests.support.asyncio_loop import async_test
 from tests.support.clients import LONG_SESSION_MS, addresses_of
 
@@ -200,19 +199,3 @@ def test_failed_owner_lookup_only_warns(kiel_cluster, lag):
 )
 def test_age_is_shown_in_its_largest_units(seconds, text):
     assert output.age_text(int(seconds * 1000)) == text
-
-
-def test_lagging_keys_and_the_lag_of_the_others_come_from_the_commit_metadata(kiel_cluster, kiel_cli, lag):
-    kiel_cluster.create_topic("t", 2)
-    for partition in 0, 1:
-        kiel_cluster.produce_many("t", range(100), partition=partition)
-    progress = commit_metadata.CommitMetadata(10, 0, [(10, 93)], {}, backlogs={7: 10}, lagging_keys=2, others_offset=93)
-
-    async def commit():
-        async with kiel.Admin(addresses_of(kiel_cluster)) as admin:
-            await admin.set_offsets("g", {"t": {0: (10, commit_metadata.write(progress)), 1: 60}})
-
-    asyncio.run(commit())
-    assert [(each["lag"], each["lagging_keys"], each["other_lag"]) for each in lag()] == [(90, 2, 7), (40, 0, 40)]
-    table = [line.split()[5:8] for line in kiel_cli(kiel_cluster, "groups", "lag", "g")[1].splitlines()]
-    assert table == [["LAG", "LAGGING-KEYS", "OTHER-LAG"], ["90", "2", "7"], ["40", "0", "40"]]

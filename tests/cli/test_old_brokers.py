@@ -70,7 +70,6 @@ def test_lag_reset_and_undo(old, group, kiel_cli, storage):
 
     found = lag()
     assert (found.pop("age_ms") is None) == old.version.startswith(("0.8", "0.9"))
-    assert (found.pop("lagging_keys"), found.pop("other_lag")) == (0, 6)
     assert found == {"committed": 4, "end": 10, "lag": 6, "owner": None, "host": None, "is_paused": False}
     status, _, err = kiel_cli(old, "groups", "reset", *selection, "--to", "end", *confirmed)
     assert (status, lag()["lag"]) == (0, 0)

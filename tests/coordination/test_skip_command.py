@@ -194,21 +194,6 @@ def test_stopped_group_moves_past_the_record_and_keeps_finished_ones(cluster, ca
     assert "kiel groups reset g --offsets=t:0=2:" in capsys.readouterr().err
 
 
-def test_stopped_group_keeps_the_backlogs_of_lagging_keys(cluster):
-    cluster.produce_many("t", range(5, 10))
-    progress = commit_metadata.CommitMetadata(2, 0, [(2, 9)], {}, backlogs={11: 2, 12: 6})
-
-    async def main():
-        async with stuck_member(cluster):
-            pass
-        await stop_at(cluster, (2, commit_metadata.write(progress)))
-        await skip(cluster, 2)
-        return await committed(cluster)
-
-    offset, text = asyncio.run(main())
-    assert commit_metadata.read(text, offset, 10) == progress._replace(offset=3, done=[(3, 9)], backlogs={11: 3, 12: 6})
-
-
 def test_stopped_group_is_at_the_record_that_follows_a_gap(cluster):
     async def main():
         async with kiel.Producer(cluster.brokers, transactional_id="x") as producer:

@@ -40,7 +40,6 @@ FROZEN = "frozen"  # the process
 REMOVED = "removed from its group"  # the process
 DISTURBED = "disturbed"  # the process: it crashed, froze, stalled, was removed or had too little time to close
 OUTAGE = "outage"  # the handlers' dependency
-LAGGING = "lagging"  # the keys whose records are slow or failing
 CLOCK_STEP = "clock step"  # the seconds by which the wall clock was set
 STALLED = "stalled"  # the deserializer
 PAUSED = "paused"  # the process, which has paused its input

@@ -36,7 +36,6 @@ _ENDS = {
     "manual": 850,
     "manual-transform": 850,
     "replay": 1200,
-    "lagging-keys": 1200,
 }
 _DEFAULT_END = 421
 SOAK_SEED_COUNT = 10000

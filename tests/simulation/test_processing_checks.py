@@ -1,7 +1,6 @@
 """Each check of process() rejects a history that breaks its guarantee, and accepts the nearest one that does not."""
 
 import dataclasses
-import zlib
 
 import pytest
 
@@ -13,7 +12,6 @@ from tests.simulation.history import (
     DISTURBED,
     FAILED,
     FAULT,
-    LAGGING,
     SUCCEEDED,
     Condition,
     Entry,
@@ -142,13 +140,6 @@ def test_batch_that_is_split_by_its_first_outage_error_is_a_violation(retried, f
     assert violations(calls) == found
 
 
-@pytest.mark.parametrize("at, found", [(4, set()), (6, {"lagging key held another"})])
-def test_other_keys_must_succeed_while_a_key_lags(at, found):
-    history = history_of([call(1, at), call(0, 7)], keys=[b"slow", b"other"])
-    history.conditions = [Condition(LAGGING, {b"slow"}, 0, 5)]
-    assert kinds(history, processing.lagging_keys_hold_no_other_key) == found
-
-
 # Commits
 
 
@@ -173,14 +164,6 @@ def test_commit_and_its_metadata_must_not_pass_an_unfinished_job(stored, is_vali
     history.group_commits = [stored]
     expected = set() if is_valid else {"unfinished job committed"}
     assert kinds(history, processing_commits.commits_keep_unfinished_jobs) == expected
-
-
-@pytest.mark.parametrize("listed, found", [(b"slow", set()), (b"other", {"unfinished job committed"})])
-def test_finished_range_may_contain_only_the_listed_keys_unfinished_jobs(listed, found):
-    history = history_of([call(1, 1), call(0, 3)], keys=[b"slow", b"other"])
-    metadata = commit_metadata.CommitMetadata(0, 0, [(0, 2)], {}, backlogs={zlib.crc32(listed): 0})
-    history.group_commits = [commit(2, 0)._replace(metadata=commit_metadata.write(metadata))]
-    assert kinds(history, processing_commits.commits_keep_unfinished_jobs) == found
 
 
 @pytest.mark.parametrize("at, found", [(1.5, set()), (2.5, {"unfinished job committed"})])

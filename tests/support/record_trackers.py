@@ -1,7 +1,6 @@
 """Creates a RecordTracker and confirms its commits."""
 
 from kiel.handlers.tracker.backoff_scheduler import BackoffScheduler
-from kiel.handlers.tracker.deferred_keys import key_hash
 from kiel.handlers.tracker.record_tracker import RecordTracker
 
 TP = ("orders", 0)
@@ -13,17 +12,6 @@ def new_tracker(offset=0, text="", end=1000, concurrency=10, max_attempts=3):
     tracker.begin(TP, offset, text, end)
     confirm_commits(tracker)
     return tracker
-
-
-def finished_offsets(metadata, key_at):
-    """Return the offsets that the next owner skips. `key_at` returns the key of the record at an offset."""
-
-    def is_in_backlog(offset):
-        key = key_at(offset)
-        return key is not None and offset >= metadata.backlogs.get(key_hash(key), offset + 1)
-
-    listed = (offset for each in metadata.done for offset in range(*each))
-    return {*range(metadata.offset), *(offset for offset in listed if not is_in_backlog(offset))}
 
 
 def confirm_commits(tracker):

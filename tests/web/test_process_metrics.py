@@ -138,29 +138,7 @@ def test_alert_rules_fire_only_during_trouble(kiel_cluster, logbook, tmp_path):
 
     asyncio.run(scenario())
     # After the recovery, only the dead letter is still within its rule's range.
-    firing = {1: [], 13: set(alerts) - {"KielKeyLagging"}, 15: ["KielDeadLetters"]}
-    check_alerts(tmp_path, rules, series_of(scrapes), firing)
-    assert len(alerts) == 5
-    logbook.expect("the database is down")
-    logbook.expect("dead-letter topic")
-
-
-@pytest.mark.slow
-@pytest.mark.real_time
-@pytest.mark.parametrize(
-    "keys, other_lag, alert",
-    [("2x20", "5x20", "KielKeyLagging"), ("2x20", "0+500x20", "KielRecordStuck"), ("0x20", "5x20", "KielRecordStuck")],
-)
-def test_alerts_tell_a_lagging_key_from_a_stalled_partition(tmp_path, keys, other_lag, alert):
-    if shutil.which("promtool") is None:
-        needs.missing("promtool (from Prometheus) is not installed")
-    values = {AGE: "0+60x20", "kiel_process_lagging_keys": keys, "kiel_process_other_lag": other_lag}
-    series = [{"series": name + '{partition="0"}', "values": each} for name, each in values.items()]
-    check_alerts(tmp_path, shop_example.alert_rules("kiel-process"), series, {5: [], 15: [alert]})
-
-
-def check_alerts(tmp_path, rules, series, firing):
-    """`firing` is {minute: the names of the alerts that fire then}."""
+    firing = {1: [], 13: alerts, 15: ["KielDeadLetters"]}
     checks = [
         {
             "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
@@ -169,8 +147,10 @@ def check_alerts(tmp_path, rules, series, firing):
         }
         for minute, names in firing.items()
     ]
-    test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
+    test = {"interval": "1m", "input_series": series_of(scrapes), "promql_expr_test": checks}
     (tmp_path / "rules.yml").write_text(rules)
     (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [test]}))
     result = subprocess.run(["promtool", "test", "rules", "test.yml"], cwd=tmp_path, capture_output=True, text=True)
-    assert result.returncode == 0, result.stdout + result.stderr
+    assert len(alerts) == 4 and result.returncode == 0, result.stdout + result.stderr
+    logbook.expect("the database is down")
+    logbook.expect("dead-letter topic")

@@ -20,7 +20,6 @@ from kiel.clients.admin.per_resource_results import Results, checked, failures, 
 from kiel.exc import MOST_NAMED, AdminError, BrokerError, DeadlineError, KielError
 from kiel.type_aliases import TP
 from kiel.zookeeper.group_inspector import AccessDenied
-lazy from kiel.handlers.tracker import commit_metadata
 
 # Clears the terminal and moves the cursor to the top.
 CLEAR = "\x1b[H\x1b[2J"
@@ -47,7 +46,7 @@ _NO_TOPICS = (
 
 
 class PartitionLag(NamedTuple):
-    """A GroupLag, the age of the next record, its owner, whether the group is paused, and its lagging keys."""
+    """A GroupLag, the age of the next record, its owner's id and host, and whether the group is paused."""
 
     committed: int | None
     end: int | None
@@ -56,16 +55,13 @@ class PartitionLag(NamedTuple):
     owner: str | None
     host: str | None
     is_paused: bool
-    lagging_keys: int
-    other_lag: int | None
 
-    def cells(self, has_keys: bool) -> tuple[object, ...]:
+    def cells(self) -> tuple[object, ...]:
         # The host comes first, because a narrow terminal cuts off the end. A ZooKeeper member's id contains it.
         owner = "%s/%s" % (self.host.lstrip("/"), self.owner) if self.host else self.owner
         if self.is_paused:
             owner = "(paused)" if owner is None else "(pausing) " + owner
-        keys = (self.lagging_keys, self.other_lag) if has_keys else ()
-        return self.committed, self.end, self.lag, *keys, output.age_text(self.age_ms), owner
+        return self.committed, self.end, self.lag, output.age_text(self.age_ms), owner
 
 
 def run(args: argparse.Namespace) -> int:
@@ -90,17 +86,14 @@ async def _show(args: argparse.Namespace, admin: LagInspector) -> None:
             warnings = await _warnings(args, admin, listed, results, only_paused)
         if clears_screen:
             output.show(CLEAR + datetime.datetime.now().strftime("%H:%M:%S"))
-        partitions = [
-            (name, topic, number, each)
+        rows = [
+            (name, topic, number, *each.cells())
             for name, lag in detailed.items()
             for topic, parts in lag.items()
             for number, each in parts.items()
         ]
-        has_keys = any(each.lagging_keys for *_, each in partitions)
-        columns = (*COLUMNS[:-2], "LAGGING-KEYS", "OTHER-LAG", *COLUMNS[-2:]) if has_keys else COLUMNS
-        rows = [(*names, *each.cells(has_keys)) for *names, each in partitions]
-        rows += [(name, *[None] * (len(columns) - 2), "(paused)") for name in only_paused]
-        command_runner.present(args, detailed, columns, rows)
+        rows += [(name, *[None] * (len(COLUMNS) - 2), "(paused)") for name in only_paused]
+        command_runner.present(args, detailed, COLUMNS, rows)
         if refresh == 0 or clears_screen:
             for text in warnings + sorted(omissions):
                 output.warn(text)
@@ -153,7 +146,6 @@ async def _with_details(
     admin: LagInspector, group: str, lag: Lag, omissions: Omissions, topics: list[str] | None
 ) -> tuple[DetailedLag, bool]:
     """Return the lag with ages and owners, and whether the group is paused. `omissions` gets what is unknown."""
-    commits = admin.commits[group]
     ages, owners = await asyncio.gather(_ages(admin, group, lag, omissions), _owners(admin, group, omissions))
     unlisted = {topic for topic, _ in owners.members} - lag.keys()
     if unlisted and not topics and (denied := await admin.denied_topics(unlisted)):
@@ -162,11 +154,7 @@ async def _with_details(
     def detailed(tp: TP, each: GroupLag) -> PartitionLag:
         member = owners.members.get(tp)
         owner, host = (None, None) if member is None else (member.id, member.host)
-        keys = 0, each.lag
-        if each.lag and each.committed is not None and each.end is not None:
-            progress = commit_metadata.read(getattr(commits.get(tp), "metadata", ""), each.committed, each.end)
-            keys = (progress.lagging_keys, max(0, each.end - progress.others_offset)) if progress.lagging_keys else keys
-        return PartitionLag(*each, ages.get(tp), owner, host, owners.is_paused, *keys)
+        return PartitionLag(*each, ages.get(tp), owner, host, owners.is_paused)
 
     return {
         topic: {number: detailed((topic, number), each) for number, each in parts.items()}

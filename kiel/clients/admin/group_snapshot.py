@@ -60,7 +60,6 @@ class GroupSnapshot(Admin):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._snapshot = _Snapshot()
-        self.commits: dict[str, Results] = {}  # each group's latest, with their metadata
 
     async def take_snapshot(self, groups: list[str], topics: Sequence[str] | None) -> None:
         """Prepare ``lag(group, topics)`` for these groups. The end offsets come last, so no commit is beyond them."""
@@ -138,10 +137,9 @@ class GroupSnapshot(Admin):
 
     async def _committed(self, group: str, deadline: float, tps: list[TP] | None = None) -> Results:
         known = self._snapshot.commits.get(group)
-        if known is None or not (tps is None or all(topic in self._snapshot.topics for topic, _ in tps)):
-            known = await super()._committed(group, deadline, tps)
-        self.commits[group] = known
-        return dict(known)
+        if known is not None and (tps is None or all(topic in self._snapshot.topics for topic, _ in tps)):
+            return dict(known)
+        return await super()._committed(group, deadline, tps)
 
     async def _describe_topics(self, names: Iterable[str], deadline: float) -> Results:
         names = list(names)

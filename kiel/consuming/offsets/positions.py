@@ -237,9 +237,7 @@ class Positions(object):
         else:
             if is_replaced:
                 log.warning("%s", problem)
-            # The end would skip the retained records of a key's backlog, and the other keys' new ones.
-            is_reread = self._fetcher.assignment.engine.is_rereading((reader.topic, reader.partition))
-            reader.seek_by(EARLIEST if is_reread and policy.value == "latest" else policy.timestamp)
+            reader.seek_by(policy.timestamp)
             reader.progress.note_out_of_range(offset)
 
 

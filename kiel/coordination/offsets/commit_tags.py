@@ -7,7 +7,7 @@ In the metadata of ``process()``, tags follow the deflated data inside the base6
 
 import base64
 
-from kiel.coordination.offsets.stranded_retry_warning import KEYS_MARK, MARK
+from kiel.coordination.offsets.stranded_retry_warning import MARK
 
 # Identifies the commits of a ManagedConsumer with `partitions`.
 MANUAL = " kiel-assignment=manual"
@@ -17,7 +17,7 @@ ZOOKEEPER = " kiel-assignment=zookeeper"
 
 # The prefixes of the commit metadata that consume() and process() write, and of the one that Admin writes
 COMMITTED_BY = "committed by "
-CONSUMER_PREFIXES = COMMITTED_BY, MARK, KEYS_MARK
+CONSUMER_PREFIXES = COMMITTED_BY, MARK
 SET_BY = "set by "
 
 # ``kiel consume`` starts its member's name with this, so that its commits differ from an application's.

@@ -22,9 +22,6 @@ log = escaping.logger(__name__)
 # The prefix of the commit metadata that process() writes
 MARK = "kiel1:"
 
-# Its prefix if it lists keys. Older members take that for an offset reset, and so keep the order of retried keys.
-KEYS_MARK = "kiel2:"
-
 # The delay in the name of a retry topic
 DELAY = re.compile(r"(?<![^._-])(\d+)(m?)s(?![^._-])")
 
@@ -51,7 +48,7 @@ class StrandedRetryWarning:
 
     def note_commit(self, metadata: str | None) -> None:
         """Start the check if process() wrote this commit metadata."""
-        if not self._is_checked and metadata and metadata.startswith((MARK, KEYS_MARK)):
+        if not self._is_checked and metadata and metadata.startswith(MARK):
             self._is_checked = True
             self._group.tasks.spawn(self._check())
 

@@ -9,7 +9,7 @@ record from the new position on. If a rebalance or ``close()`` comes first, kiel
 committed offset.
 
 A forward seek is committed only after the buffered records finish, so a restart or a rewind can undo it. "Forward"
-means beyond every record that kiel has read, even while ``position()`` is further back to reread a key's backlog.
+means beyond ``position()``, which moves back while kiel rereads a key's backlog.
 """
 
 import asyncio
@@ -94,6 +94,6 @@ def _rewound(stored: Committed | None, target: int) -> CommitMetadata | None:
         # A program that restores the committed offset asks for no replay.
         return None
     progress = commit_metadata.read(stored.metadata or "", stored.offset, NO_LIMIT)
-    if target >= progress.end:
+    if target >= max([progress.offset] + [stop for _, stop in progress.done]):
         return None
-    return commit_metadata.truncated(progress, target)._replace(lagging_keys=0)
+    return commit_metadata.truncated(progress, target)

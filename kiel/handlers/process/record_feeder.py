@@ -89,7 +89,7 @@ class RecordFeeder:
         self._take = take
         self._forwarded = forwarded
         self._on_rewind = on_rewind
-        self.throttled: set[TP] = set()  # independent of the application's pause()
+        self._throttled: set[TP] = set()  # independent of the application's pause()
         self._active: dict[TP, None] = {}  # in the latest batch, or not idle after the previous one
         self._scanned_at = float("-inf")
 
@@ -158,19 +158,16 @@ class RecordFeeder:
             self._tracker.extend(tp, self._skip_forwarded(tp, entries, forwarded) if forwarded else entries, now)
 
     def _skip_forwarded(self, tp: TP, entries: Iterable[Entry], forwarded: dict[int, int | None]) -> Iterator[Entry]:
-        partition = self._tracker.partition(tp)
         for entry in entries:
-            offset, key, record, _ = entry
-            backlog = partition.overflow.find(key, offset) if partition.overflow else None
-            # A record that stays deferred is skipped when it is reread.
-            if (backlog is None or backlog.is_resumed) and forwarded.pop(offset, None) == record.timestamp:
+            offset, _, record, _ = entry
+            if forwarded.pop(offset, None) == record.timestamp:
                 self._tracker.passed(tp, offset + 1, is_done=True)
             else:
                 yield entry
 
     def _accept(self, tp: TP, offset: int) -> bool:
         """Prepare the tracker for the partition's records from `offset` on. Return False if it must not get them."""
-        if self._tracker.has(tp) and self._tracker.is_rewind(tp, offset):
+        if self._tracker.has(tp) and offset < self._tracker.position(tp):
             # The application has sought, the topic was recreated, or a new leader truncated the log.
             self._on_rewind(tp, offset)
             if self._tracker.position(tp) < offset:
@@ -218,7 +215,6 @@ class RecordFeeder:
             offset = known.offset
             text = known.metadata or ""
         end = reader.leader.high_watermark if reader is not None else None
-        self._tracker.buffer.has_metadata = not self._group.offsets.are_in_zookeeper
         self._tracker.begin(tp, offset, text, offset if end is None else end)
 
     def _follow(self, records: list[Record]) -> None:
@@ -256,34 +252,31 @@ class RecordFeeder:
             if self._state(tp) != LOADED or not self._can_begin(tp) or reader.is_suspect:
                 return
             self.begin(tp, position)
-        if not self._tracker.is_rewind(tp, position):
+        if position >= self._tracker.position(tp):
+            # No rewind is pending.
             assignment.positions.sought.pop(tp, None)
-        partition = self._tracker.partition(tp)
-        # A reread would undo the application's pending rewind.
-        if tp not in assignment.positions.sought:
-            self._tracker.passed(tp, position)
-            offset = self._tracker.buffer.next_seek(partition, reader.leader.high_watermark, clock.now())
-            if offset is not None:
-                self._seek(tp, offset)
-        self._tracker.review_keys(partition, clock.now())
-        if BACKPRESSURE not in reader.paused_by and self._tracker.is_full(tp, self._capacity):
+        self._tracker.passed(tp, position)
+        offset = self._tracker.buffer.next_seek(self._tracker.partition(tp))
+        if offset is not None:
+            self._seek(tp, offset)
+        if BACKPRESSURE not in reader.paused_by and self._tracker.is_full(tp, self._capacity, clock.now()):
             self._throttle(tp)
 
     def _throttle(self, tp: TP) -> None:
         if not self._consumer.closing:
-            self.throttled.add(tp)
+            self._throttled.add(tp)
             self._assignment.throttle(tp, True)
 
     def resume_ready(self) -> None:
         """Resume the throttled partitions that have buffer space again."""
-        for tp in [tp for tp in self.throttled if self._state(tp) != LOADING]:
-            if not (self._tracker.has(tp) and self._tracker.is_full(tp, self._resume_capacity)):
+        for tp in [tp for tp in self._throttled if self._state(tp) != LOADING]:
+            if not (self._tracker.has(tp) and self._tracker.is_full(tp, self._resume_capacity, clock.now())):
                 self.resume([tp])
 
     def resume(self, tps: Collection[TP] | None = None) -> None:
         """Release the backpressure on these partitions, by default all."""
-        for tp in list(self.throttled if tps is None else self.throttled.intersection(tps)):
-            self.throttled.discard(tp)
+        for tp in list(self._throttled if tps is None else self._throttled.intersection(tps)):
+            self._throttled.discard(tp)
             if not self._consumer.closing:
                 self._assignment.throttle(tp, False)
 

@@ -177,11 +177,8 @@ class RetryConsumer:
 
     async def _redelivered(self, committed: Mapping[TP, Committed | None]) -> dict[TP, range]:
         """Return the offsets that each source partition redelivers after a reset. Omit it if that is not known yet."""
-        can_defer = self._tracker.buffer.can_defer
         reset = {
-            tp: each.offset
-            for tp, each in committed.items()
-            if each and commit_metadata.is_reset(each.metadata or "", can_defer)
+            tp: each.offset for tp, each in committed.items() if each and commit_metadata.is_reset(each.metadata or "")
         }
         found = {tp: range(0) for tp in committed if tp not in reset}
         for tp, (first, end) in (await self._reader.extents(reset)).items() if reset else ():
@@ -360,7 +357,7 @@ class RetryConsumer:
             source = self._tracker.source_of(tp)
             # An unscanned retry partition may hold older records of the same key.
             is_held = source in unscanned or self._group.ownership.awaits_callback(source)
-            return not (is_held or self._tracker.is_full(tp, self._context.capacity))
+            return not (is_held or self._tracker.is_full(tp, self._context.capacity, now))
 
         for tp in self._due.take(now, has_space, self._deliver):
             if tp in self._due_times:

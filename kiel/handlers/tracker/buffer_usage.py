@@ -1,40 +1,49 @@
 """Accounts for the memory of unfinished records, so that one key's backlog does not keep other keys from being read.
 
 Records that wait for their key, or for a retry, are parked: they have a budget of their own. As that fills, further
-records of a lagging key are deferred: kiel keeps only the first one's offset and reads on. When the key's buffered
-records are finished, the consumer seeks back and rereads the partition from there. A reread skips the stretches in
-which no record can be taken, and takes turns with new records.
+records of the key are deferred: kiel keeps only their offsets and reads on. When the key's buffered records are
+finished, the consumer seeks back to its first deferred record and rereads the partition from there. A reread skips the
+stretches in which no record can be taken. Otherwise each one would cost a pass over the whole backlog.
 
-A key lags if it is failing, or if it is busy: its oldest record has waited for BUSY_SECONDS although no record waits
-for a concurrency slot. Other keys overtake busy ones only while the commit metadata can list all lagging keys, so that
-a graceful rebalance redelivers nothing. A failing key may never finish, so it has no such limit.
+Each run of records that others overtake needs room in the commit metadata. A busy key is overtaken only as far as that
+room lasts, so that a graceful rebalance redelivers nothing. A failing key may never finish, so it has no such limit.
+
+kiel buffers about 1,000 records (or twice as many as can run, and at least four batches), up to about
+``prefetch_bytes`` uncompressed. One partition gets at most half. Records that wait for their key or a retry have a
+second buffer of ``prefetch_bytes``, about 30,000 small records. For a longer backlog, kiel keeps only the offsets and
+fetches the records again later, a few times over if several keys have one. A backlog of which only the offsets are kept
+has no age in the metrics. Paused partitions keep their records outside the first buffer, up to the same size again.
 
 A key also counts as failing once its dead letter or retry-topic write has taken a second. During ``on_failure``, a key
-counts as busy unless its record was retried.
+counts as busy unless its record was retried. A call that hangs can therefore hold the other keys, so give it a timeout.
 """
 
+import array
+import bisect
+import itertools
 import math
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable, Iterator
 
 from kiel.handlers.tracker.partition_state import NONE, PartitionState, Task
 
-# Other keys overtake at most this many separate runs of records, unless the commit metadata can list their keys.
+# A partition parks, and defers, at most this many separate runs of records of busy keys.
 MAX_BUSY_RUNS = 1000
 
-# A key is busy once its records wait this long. Until then it is not deferred, because rereading is expensive.
+# A busy key is deferred only if its records wait this long, because each reread stalls it for up to one fetch.
 BUSY_SECONDS = 5.0
 
-# A key with fewer waiting records is deferred only as memory gets shorter.
+# A key with fewer waiting records is deferred only when memory is short, because rereading is expensive.
 HOT_KEY_RECORDS = 100
 
 # A seek discards prefetched records, so a reread skips only this many offsets or more.
 MIN_SKIP = 1000
 
+# This many deferred offset ranges take the memory of one parked record.
+RANGES_PER_RECORD = 32
+
 
 class BufferUsage:
     """``load`` is the total weight of the records that can make progress, and ``parked`` that of the others.
-
-    The owner sets ``max_busy_keys`` for each partition, and ``has_metadata`` to whether commits store metadata.
 
     :param max_parked: the budget for parked records, as a weight
     :param parked_weight: replaces the 1 that each record adds to its weight, once the record is parked
@@ -47,10 +56,7 @@ class BufferUsage:
     ) -> None:
         self._max_parked = max_parked
         self._parked_weight = parked_weight
-        self.has_keys = has_keys
-        self.can_defer = can_defer
-        self.has_metadata = True
-        self.max_busy_keys = 0
+        self._has_keys = has_keys
         self.defer_from = max_parked / 2 if can_defer else math.inf
         self.load = 0.0
         self.parked = 0.0
@@ -63,7 +69,7 @@ class BufferUsage:
         """
         self._withheld = min(load, self._max_parked)
 
-    def is_full(self, partition: PartitionState, capacity: int, partitions: int) -> bool:
+    def is_full(self, partition: PartitionState, capacity: int, partitions: int, now: float) -> bool:
         """Whether one of this many `partitions` has used its part of a total weight of `capacity`.
 
         It may use half of what the others leave free, and a minimum part even if they leave nothing.
@@ -72,38 +78,16 @@ class BufferUsage:
             return False
         if self.parked and self.is_parked_full(partition, partitions):
             return True
+        # A key that cannot be deferred yet must leave the rest of the budget to failing keys.
+        head = partition.queues.head(partition.busy_key) if self.parked >= self.defer_from else None
+        if head is not None and _is_hot(head) and not _is_slow(head, now):
+            return True
         overflow = partition.overflow
-        # New records wait for deferred ones if a rebalance would redeliver them otherwise.
-        if overflow and overflow.cursor >= partition.position:
-            if min(partition.busy_keys, len(overflow)) > self.max_busy_keys:
+        if overflow is not None and len(overflow) >= MAX_BUSY_RUNS and overflow.cursor >= partition.position:
+            if not any(head is None or head.is_failing for head in map(partition.queues.head, overflow.keys)):
                 return True
-            if not self.has_metadata and overflow.runs >= MAX_BUSY_RUNS and partition.busy_keys >= len(overflow):
-                return True
-        # The running record of a busy key leaves the partition's part to the other keys.
-        load = partition.load - min(partition.busy_keys, len(partition.lagging))
         others = max(0.0, self.load - self._withheld - partition.load)
-        return load >= max((capacity - others) / 2, capacity / partitions / 4)
-
-    def find_lagging(self, partition: PartitionState, now: float, has_slots: bool) -> list[Task]:
-        """Update the partition's lagging keys. Return the heads of the newly busy ones, to park what waits for them."""
-        deferred = {each.known_key for each in (partition.overflow or {}).values()}
-        failing = set()
-        busy = {}
-        for key, head in partition.queues.heads.items():
-            has_backlog = key in deferred or head.number < 0
-            if not has_backlog and now - head.since < BUSY_SECONDS:
-                continue
-            if head.is_failing:
-                failing.add(key)
-            elif has_backlog or key in partition.lagging or has_slots:
-                busy[key] = head
-        partition.busy_keys = len(busy)
-        if len(busy) + len(failing) > self.max_busy_keys or not self.can_defer:
-            busy.clear()
-        partition.waits_for_keys = partition.busy_keys > (len(busy) if self.has_metadata else 0)
-        new = [head for key, head in busy.items() if key not in partition.lagging]
-        partition.lagging = failing.union(busy)
-        return new
+        return partition.load >= max((capacity - others) / 2, capacity / partitions / 4)
 
     def is_parked_full(self, partition: PartitionState, partitions: int) -> bool:
         """Whether one of this many `partitions` has used its part of the budget for parked records."""
@@ -121,55 +105,159 @@ class BufferUsage:
         """Whether to park a new record that waits for `head`."""
         if head.is_parked and head.is_failing:
             return True
-        partition = task.partition
-        is_lagging = self.can_defer and (task.key in partition.lagging or task.number < 0)
-        previous = partition.tasks.get(task.offset - 1)
+        tasks = task.partition.tasks
+        previous = tasks.get(task.offset - 1)
         continues_run = previous is not None and previous.key == task.key
-        if is_lagging and (self.has_metadata or continues_run):
-            return True
-        is_within_runs = continues_run or len(partition.tasks) <= MAX_BUSY_RUNS
-        return self.has_keys and is_within_runs and self.parked < self.defer_from
+        if self.parked >= self.defer_from:
+            return continues_run and task.key == task.partition.busy_key
+        return self._has_keys and (continues_run or len(tasks) <= MAX_BUSY_RUNS)
 
     def move(self, task: Task, sign: int) -> None:
         """Move a record's weight to the budget for parked records, or back if `sign` is -1."""
         task.partition.load -= sign * task.weight
         self.load -= sign * task.weight
-        weight = sign * (task.weight - 1 + self._parked_weight)
-        task.partition.parked += weight
+        self._charge(task.partition, sign * (task.weight - 1 + self._parked_weight))
+
+    def _charge(self, partition: PartitionState, weight: float) -> None:
+        partition.parked += weight
         self.parked += weight
 
-    def must_defer(self, partition: PartitionState, key: Hashable | None, offset: int) -> bool:
-        """Whether a record's key lags and may have no more of the budget. Ask only from ``defer_from`` on."""
-        head = partition.queues.head(key)
-        if head is None or partition.delay != NONE:
-            return False
-        is_lagging = head.is_failing or key in partition.lagging or offset + 1 < partition.position
-        # The keys share another quarter of the budget, so that each can take several records from a reread.
-        return is_lagging and partition.queues.count(head) >= HOT_KEY_RECORDS * (3 - 2 * self.parked / self.defer_from)
+    def defer(self, partition: PartitionState, key: Hashable | None, offset: int, now: float) -> bool:
+        """Defer a new record if its key's backlog must not grow. Return whether it was deferred."""
+        if partition.overflow is None or key not in partition.overflow.keys:
+            head = partition.queues.head(key)
+            if head is None or partition.delay != NONE:
+                return False
+            if self.parked < self.defer_from * (1 if _is_hot(head) else 1.5):
+                return False
+            if not _is_slow(head, now):
+                partition.busy_key = key if _is_hot(head) else partition.busy_key
+                return False
+        if partition.overflow is None:
+            partition.overflow = KeyBacklogOverflow(partition.position)
+        partition.overflow.defer(key, offset)
+        return True
 
-    def next_seek(self, partition: PartitionState, end: int, now: float) -> int | None:
-        """Return the offset to which the consumer must seek, to begin, shorten or end a reread, or None.
-
-        `end` is the partition's high watermark. No rewind may be pending.
-        """
+    def next_seek(self, partition: PartitionState) -> int | None:
+        """Return the offset to which the consumer must seek, to begin, shorten or end a reread, or None."""
         overflow = partition.overflow
         if overflow is None:
             return None
-        overflow.rewound_to = math.inf
-        overflow.note_progress()
-        if not overflow:
+        weight = len(overflow) * self._parked_weight / RANGES_PER_RECORD
+        self._charge(partition, weight - overflow.weight)
+        overflow.weight = weight
+        if not len(overflow):
             partition.overflow = None
             return partition.position if overflow.cursor < partition.position else None
-        queues = partition.queues
-        if overflow.may_resume(partition.position, end, now):
-            waiting = [(each, queues.head(each.known_key)) for each in overflow.values() if not each.is_resumed]
-            if any(head is None for _, head in waiting):
-                # Keys that run low join in, so that one pass serves them all.
-                low = self._max_parked / 4 / len(overflow) if self.parked < self._max_parked / 2 else 0
-                for each, head in waiting:
-                    each.is_resumed = head is None or queues.count(head) * self._parked_weight < low
-        wanted = min([partition.position] + [each.first for each in overflow.values() if each.is_resumed])
+        overflow.note_progress()
+        if any(partition.queues.head(key) is None for key in overflow.keys):
+            # Keys that run low join in, so that one pass serves them all.
+            low = self._max_parked / 4 / len(overflow.keys) if self.parked < self._max_parked / 2 else 0
+            heads = {key: partition.queues.head(key) for key in overflow.keys}
+            overflow.resume(
+                key
+                for key, head in heads.items()
+                if head is None or partition.queues.count(head) * self._parked_weight < low
+            )
+        wanted = overflow.next_wanted(partition.position)
         if 0 <= wanted - overflow.cursor < MIN_SKIP:
             return None
-        overflow.cursor = wanted
+        overflow.seek(wanted)
         return wanted
+
+
+def _is_hot(head: Task) -> bool:
+    return head.partition.queues.count(head) >= HOT_KEY_RECORDS
+
+
+def _is_slow(head: Task, now: float) -> bool:
+    return head.is_failing or (now - head.since >= BUSY_SECONDS and _is_hot(head))
+
+
+class KeyBacklogOverflow:
+    """One partition's deferred records. Its length is the number of offset ranges.
+
+    ``keys`` is {key: offset from which all its records are deferred}. ``cursor`` is the next offset that the consumer
+    delivers; during a reread, it is behind the partition's position. ``weight`` is its charge in the BufferUsage.
+    """
+
+    def __init__(self, cursor: int) -> None:
+        self.keys: dict[Hashable, int] = {}
+        self.cursor = cursor
+        self.weight = 0.0
+        self._last: dict[Hashable, int] = {}  # each key's last deferred offset
+        # {key: offset from which its records are deferred} for the keys that the current reread takes back
+        self._resumed: dict[Hashable, int] = {}
+        # The bounds of half-open ranges: those before the cursor ascending, and those after it descending
+        self._before = array.array("q")
+        self._after = array.array("q")
+
+    def __len__(self) -> int:
+        return (len(self._before) + len(self._after)) // 2
+
+    @property
+    def records(self) -> int:
+        """The number of deferred records."""
+        return sum(self._before[1::2]) - sum(self._before[::2]) + sum(self._after[::2]) - sum(self._after[1::2])
+
+    def ranges(self) -> Iterator[tuple[int, int]]:
+        """Yield the half-open ranges of deferred offsets, ascending."""
+        bounds = itertools.chain(self._before, reversed(self._after))
+        return zip(bounds, bounds)
+
+    def defer(self, key: Hashable, offset: int) -> None:
+        """Add the record that was just read."""
+        self.keys.setdefault(key, offset)
+        self._last[key] = max(offset, self._last.get(key, 0))
+        self._resumed.pop(key, None)
+        if self._before and self._before[-1] == offset:
+            self._before[-1] += 1
+        else:
+            self._before.extend((offset, offset + 1))
+
+    def read(self, offset: int) -> bool:
+        """Move past a record. Return whether it was deferred; the caller is then responsible for it."""
+        self.advance(offset)
+        was_deferred = bool(self._after) and self._after[-1] == offset
+        self.advance(offset + 1)
+        return was_deferred
+
+    def advance(self, cursor: int) -> None:
+        """Move forward. Deferred offsets on the way were removed by compaction or retention."""
+        after = self._after
+        self.cursor = max(cursor, self.cursor)
+        while after and after[-2] <= cursor:
+            del after[-2:]
+        if after and after[-1] < cursor:
+            after[-1] = cursor
+
+    def resume(self, keys: Iterable[Hashable]) -> None:
+        """Let the reread take these keys' records back."""
+        self._resumed.update((key, self.keys.pop(key)) for key in keys)
+
+    def next_wanted(self, position: int) -> int:
+        """Return the first offset that a resumed key may need, or else `position`, where a reread ends."""
+        return min(self._resumed.values(), default=position)
+
+    def note_progress(self) -> None:
+        """Record that the resumed keys have their records up to the cursor."""
+        for key, first in list(self._resumed.items()):
+            if self._last[key] < self.cursor:
+                del self._resumed[key], self._last[key]
+            elif first < self.cursor:
+                self._resumed[key] = self.cursor
+
+    def seek(self, offset: int) -> None:
+        """Move back, or forward to at most ``next_wanted``. The records on the way stay deferred."""
+        bounds = self._before + self._after[::-1]
+        index = bisect.bisect_right(bounds, offset)
+        self._before = bounds[:index]
+        self._after = bounds[index:][::-1]
+        self.cursor = offset
+        if index % 2:
+            # It is inside a range.
+            self._after.append(offset)
+            if self._before[-1] == offset:
+                self._before.pop()
+            else:
+                self._before.append(offset)

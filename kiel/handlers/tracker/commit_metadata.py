@@ -12,10 +12,6 @@ varints, deflated and base64-encoded:
   reading before this section
 - optionally, for each of those records, the length of its backoff in tenths of a second, or 0 if that is unknown. It
   limits the wait if the next owner's clock is behind
-- optionally, for ``kiel groups lag``, the number of lagging keys and the first unfinished offset of any other key.
-  Then the number of listed keys, the distance of each one's first unfinished record from the previous one's,
-  and their CRC-32 hashes. If keys are listed, the runs follow here instead of above: they do not apply to those keys,
-  so older members must not see them
 
 The prefix identifies the format version. Unknown metadata is ignored, so its records are redelivered. Bytes after the
 deflated data are ignored too; ``coordination/starts/group_start.py`` stores its tag there.
@@ -25,15 +21,13 @@ have no metadata, so a restart redelivers more.
 """
 
 import base64
-import itertools
 import math
 import zlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from kiel.coordination.offsets.stranded_retry_warning import KEYS_MARK, MARK
+from kiel.coordination.offsets.stranded_retry_warning import MARK
 from kiel.exc import ProtocolError
-from kiel.handlers.tracker.deferred_keys import key_hash
 from kiel.protocol.primitives import uvarint
 from kiel.protocol.records import varints
 
@@ -63,9 +57,6 @@ class CommitMetadata(NamedTuple):
     ``done`` lists the finished offsets as ascending half-open ranges. ``attempts`` is {offset: failed attempts}.
     ``begun`` counts how often processing has started at ``offset``. ``not_before`` is {offset: earliest retry, in
     seconds since the epoch}, and ``backoffs`` is {offset: length of that backoff in seconds}.
-
-    ``backlogs`` is {hash of a key: offset from which its records are unfinished, even within ``done``}.
-    ``lagging_keys`` and ``others_offset``, the first unfinished offset of all other keys, only serve monitoring.
     """
 
     offset: int
@@ -74,20 +65,6 @@ class CommitMetadata(NamedTuple):
     attempts: dict[int, int]
     not_before: Mapping[int, float] = {}
     backoffs: Mapping[int, float] = {}
-    backlogs: Mapping[int, int] = {}
-    lagging_keys: int = 0
-    others_offset: int = 0
-
-    @property
-    def end(self) -> int:
-        """The offset from which no record is finished."""
-        return self.done[-1][1] if self.done else self.offset
-
-    def is_finished(self, offset: int, key: bytes | None) -> bool:
-        """Whether the next owner skips this record."""
-        if key is not None and offset >= self.backlogs.get(key_hash(key), offset + 1):
-            return False
-        return any(first <= offset < stop for first, stop in self.done)
 
 
 def write(
@@ -98,48 +75,47 @@ def write(
     The highest offsets are dropped to fit, so their records may be redelivered. With `is_exact`, only failures are
     dropped, and the result may exceed the limit.
     """
-    has_failures = metadata.attempts or metadata.not_before
-    if not (metadata.begun or metadata.done or has_failures or metadata.lagging_keys or is_required):
+    if not (metadata.begun or metadata.done or metadata.attempts or metadata.not_before or is_required):
         return ""
     text = _write(metadata)
     if len(text) <= max_characters:
         return text
-    finished = [] if is_exact else [*(first for first, _ in metadata.done), *metadata.backlogs.values()]
-    offsets = sorted({*finished, *metadata.attempts, *metadata.not_before})
+    ranges = [] if is_exact else [first for first, _ in metadata.done]
+    offsets = sorted({*ranges, *metadata.attempts, *metadata.not_before})
     count = len(offsets)
     while count and len(text) > max_characters:
         # The length is nearly proportional to the count. A binary search would block the event loop for too long.
         count = int(0.98 * count * max_characters / len(text))
-        kept = truncated(metadata, offsets[count])
-        text = _write(metadata._replace(attempts=kept.attempts, not_before=kept.not_before) if is_exact else kept)
+        text = _write(_truncated(metadata, offsets[count], is_exact))
     return text if len(text) <= max_characters or (is_exact and metadata.done) else ""
 
 
+def _truncated(metadata: CommitMetadata, end: int, is_exact: bool) -> CommitMetadata:
+    """Return a copy without the entries from offset `end` on. A record's attempts and retry time go together."""
+    return metadata._replace(
+        done=metadata.done if is_exact else [each for each in metadata.done if each[0] < end],
+        attempts={offset: times for offset, times in metadata.attempts.items() if offset < end},
+        not_before={offset: due for offset, due in metadata.not_before.items() if offset < end},
+    )
+
+
 def _write(metadata: CommitMetadata) -> str:
-    offset = metadata.offset
-    runs = _distances(offset, itertools.chain.from_iterable(metadata.done))
-    has_keys = bool(metadata.backlogs or metadata.lagging_keys)
-    numbers = [offset, metadata.begun, *([0] if metadata.backlogs else runs)]
-    numbers += [len(metadata.attempts), *_pairs(metadata.attempts, offset)]
-    if metadata.not_before or has_keys:
+    runs = []
+    at = metadata.offset
+    for first, stop in metadata.done:
+        runs += [first - at, stop - first]
+        at = stop
+    numbers = [metadata.offset, metadata.begun, len(runs), *runs]
+    numbers += [len(metadata.attempts), *_pairs(metadata.attempts, metadata.offset)]
+    if metadata.not_before:
         ticks = {offset: _ticks(due) for offset, due in metadata.not_before.items()}
-        earliest = min(ticks.values(), default=0)
-        numbers += [len(ticks), earliest, *_pairs(ticks, offset, earliest)]
-        if metadata.backoffs or has_keys:
+        earliest = min(ticks.values())
+        numbers += [len(ticks), earliest, *_pairs(ticks, metadata.offset, earliest)]
+        if metadata.backoffs:
             numbers += [_ticks(metadata.backoffs.get(offset, 0)) for offset in sorted(ticks)]
-    if has_keys:
-        hashes = sorted(metadata.backlogs, key=metadata.backlogs.__getitem__)
-        numbers += [metadata.lagging_keys, metadata.others_offset]
-        numbers += [*_distances(offset, sorted(metadata.backlogs.values())), *hashes, *(runs if hashes else ())]
     octets = [_SMALL[number] if number < len(_SMALL) else uvarint(number) for number in numbers]
     packed = zlib.compress(b"".join(octets))
-    return (KEYS_MARK if metadata.backlogs else MARK) + base64.b64encode(packed).decode("ascii")
-
-
-def _distances(at: int, offsets: Iterable[int]) -> list[int]:
-    """Return the number of these ascending offsets, then each one's distance from the previous one or from `at`."""
-    distances = [later - earlier for earlier, later in itertools.pairwise([at, *offsets])]
-    return [len(distances), *distances]
+    return MARK + base64.b64encode(packed).decode("ascii")
 
 
 def _ticks(seconds: float) -> int:
@@ -154,9 +130,9 @@ def _pairs(values: dict[int, int], at: int, base: int = 0) -> Iterator[int]:
         at = offset
 
 
-def is_reset(text: str, can_defer: bool) -> bool:
-    """Whether the commit came from an offset reset, or acts as one because its listed keys cannot be used."""
-    return not (text.startswith((MARK, "committed by ")) or (can_defer and text.startswith(KEYS_MARK)))
+def is_reset(text: str) -> bool:
+    """Whether a commit with this metadata came from an offset reset, rather than from a kiel consumer."""
+    return not text.startswith((MARK, "committed by "))
 
 
 def padded(text: str, max_characters: int) -> str:
@@ -194,38 +170,33 @@ def read(text: str, offset: int, end: int) -> CommitMetadata:
     the end.
     """
     nothing = CommitMetadata(offset, 0, [], {})
-    if not text.startswith((MARK, KEYS_MARK)):
+    if not text.startswith(MARK):
         return nothing
     try:
         inflate = zlib.decompressobj()
-        data = inflate.decompress(base64.b64decode(text[len(MARK) :].partition(" ")[0], validate=True), _MAX_BYTES)
+        data = inflate.decompress(base64.b64decode(text[len(MARK) :], validate=True), _MAX_BYTES)
         found = _read(_varints(data))
     except ValueError, IndexError, ProtocolError, StopIteration, zlib.error:
         return nothing
-    last = max([found.end - 1, *found.attempts, *found.not_before])
+    last = max([stop - 1 for _, stop in found.done] + [*found.attempts, *found.not_before], default=offset)
     return found if found.offset == offset and last < max(end, offset + 1) else nothing
 
 
 def _read(numbers: Iterator[int]) -> CommitMetadata:
     at = next(numbers)
     begun = next(numbers)
-    bounds = _read_offsets(numbers, next(numbers), at)
+    runs = [next(numbers) for _ in range(next(numbers))]
+    done = []
+    stop = at
+    for unfinished, length in zip(runs[::2], runs[1::2]):
+        done.append((stop + unfinished, stop + unfinished + length))
+        stop += unfinished + length
     attempts = _read_pairs(numbers, next(numbers), at)
     count = next(numbers, 0)
     earliest = next(numbers, 0)
     not_before = {offset: (earliest + ticks) / _TICKS for offset, ticks in _read_pairs(numbers, count, at).items()}
     backoffs = {offset: ticks / _TICKS for offset, ticks in zip(not_before, numbers) if ticks}
-    lagging_keys = next(numbers, 0)
-    others_offset = next(numbers, 0)
-    backlogs = {next(numbers): first for first in _read_offsets(numbers, next(numbers, 0), at)}
-    if backlogs:
-        bounds = _read_offsets(numbers, next(numbers), at)
-    done = list(zip(bounds[::2], bounds[1::2]))
-    return CommitMetadata(at, begun, done, attempts, not_before, backoffs, backlogs, lagging_keys, others_offset)
-
-
-def _read_offsets(numbers: Iterator[int], count: int, at: int) -> list[int]:
-    return list(itertools.accumulate([next(numbers) for _ in range(count)], initial=at))[1:]
+    return CommitMetadata(at, begun, done, attempts, not_before, backoffs)
 
 
 def _read_pairs(numbers: Iterator[int], count: int, at: int) -> dict[int, int]:
@@ -250,5 +221,4 @@ def truncated(progress: CommitMetadata, end: int) -> CommitMetadata:
         done=[(first, min(stop, end)) for first, stop in progress.done if first < end],
         attempts={offset: count for offset, count in progress.attempts.items() if offset < end},
         not_before={offset: due for offset, due in progress.not_before.items() if offset < end},
-        backlogs={each: first for each, first in progress.backlogs.items() if first < end},
     )

@@ -220,5 +220,5 @@ class _WaitingRecords:
 
     def has_deferred_key(self, partition: PartitionState) -> bool:
         """Whether one of these records has a key whose backlog did not fit in the buffer."""
-        backlogs = (partition.overflow or {}).values()
-        return any(partition.queues.head(each.known_key) in self._backlogs for each in backlogs)
+        overflow = partition.overflow
+        return overflow is not None and any(partition.queues.head(key) in self._backlogs for key in overflow.keys)

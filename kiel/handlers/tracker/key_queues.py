@@ -31,7 +31,7 @@ class KeyQueues:
 
     def __init__(self) -> None:
         self.partitions: dict[int, PartitionState] = {}
-        self.heads: dict[Hashable, Task] = {}  # the record that holds each key
+        self._first: dict[Hashable, Task] = {}
         self._waiting: dict[Hashable, collections.deque[Task]] = {}
         # {delay: {key: offset of the key's last record in that retry topic}}
         self._retry_offsets: dict[int, dict[Hashable, int]] = {}
@@ -40,7 +40,7 @@ class KeyQueues:
 
     def enter(self, task: Task) -> Task:
         """Add a record and return the head of its key's queue. The record may start if it is the head."""
-        head = task if task.key is None else self.heads.setdefault(task.key, task)
+        head = task if task.key is None else self._first.setdefault(task.key, task)
         if head is not task:
             self._wait(task, True)
         return head
@@ -65,15 +65,15 @@ class KeyQueues:
             queue = self._waiting[key]
             if queue:
                 following = queue.popleft()
-                self.heads[key] = following
+                self._first[key] = following
                 return following
             del self._waiting[key]
-        del self.heads[key]
+        del self._first[key]
         return None
 
     def head(self, key: Hashable | None) -> Task | None:
         """Return the record that holds the key, or None."""
-        return self.heads.get(key)
+        return self._first.get(key)
 
     def behind(self, task: Task) -> Iterable[Task]:
         """Return the records that wait for the head of the task's key."""
@@ -85,7 +85,7 @@ class KeyQueues:
         if not queue or queue[0].partition.delay <= task.partition.delay:
             return None
         older = queue.popleft()
-        self.heads[task.key] = older
+        self._first[task.key] = older
         self._wait(task, False)
         return older
 
@@ -96,13 +96,8 @@ class KeyQueues:
         for key, queue in self._waiting.items():
             self._waiting[key] = collections.deque(task for task in queue if task.partition is not partition)
         self._blocked = {key: task for key, task in self._blocked.items() if task.partition is not partition}
-        found = [self.leave(task) for task in list(self.heads.values()) if task.partition is partition]
+        found = [self.leave(task) for task in list(self._first.values()) if task.partition is partition]
         return [task for task in found if task is not None] + self.unblock_all()
-
-    def shorten(self, head: Task, partition: PartitionState) -> list[Task]:
-        """Remove and return the newer half of the partition's records behind the head, newest first."""
-        queue = self._waiting.get(head.key, collections.deque())
-        return [queue.pop() for _ in range((sum(each.partition is partition for each in queue) + 1) // 2)]
 
     # -- batches of one key
 

@@ -1,22 +1,26 @@
 """The processing state of an owned partition: its unfinished records and its next commit."""
 
 import collections
+import heapq
 import itertools
 import math
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from dataclasses import InitVar, dataclass, field
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from kiel.handlers.tracker.aborted_range import AbortedRange
-from kiel.handlers.tracker.commit_metadata import CommitMetadata, max_varint_bytes, truncated
-from kiel.handlers.tracker.deferred_keys import Backlog, DeferredKeys, key_hash
+from kiel.handlers.tracker.commit_metadata import CommitMetadata, max_varint_bytes
 from kiel.handlers.tracker.key_queues import KeyQueues
 from kiel.type_aliases import TP
 lazy from kiel.consuming.fetching.deserializer_holds import HoldStatus
+lazy from kiel.handlers.tracker.buffer_usage import KeyBacklogOverflow
 lazy from kiel.protocol.records.record_interface import Record
 
 # A received record: its offset, its ordering key, the raw Record and its weight in the BufferUsage
 Entry = tuple[int, Hashable | None, "Record", float]
+
+# After this many starts without progress, the records that may have been running each time run one by one, to isolate a
+# poison pill.
+MAX_STARTS = 3
 
 # Task states: WAITING for a slot or its key, RUNNING, in retry BACKOFF, UNDECIDED while its last attempt may turn out
 # to belong to an outage, EXHAUSTED when no attempt is left, TO_FOLLOW older records of its key to a retry topic,
@@ -31,10 +35,7 @@ UNDECIDED = "undecided"
 BLOCKED = "blocked"
 
 # With deferred records, a commit lists at most this many finished ranges. More would rarely fit.
-MAX_RANGES = 3000
-
-# Listing a key takes about as much commit metadata as listing this many separate records.
-RECORDS_PER_KEY = 5
+MAX_RANGES = 2000
 
 # Greater than any offset
 NO_LIMIT = 2**63
@@ -43,36 +44,89 @@ NO_LIMIT = 2**63
 NONE = -1
 
 
-@dataclass(slots=True, weakref_slot=True, eq=False, repr=False)
 class Task:
-    """An unfinished record. Only the RecordTracker changes it."""
+    """An unfinished record. Only the RecordTracker changes it.
 
-    partition: PartitionState
-    offset: int
-    key: Hashable | None
-    record: Record | Any  # None once it is DONE
-    weight: float
-    since: float  # when it was received
-    number: int  # its sequence number among the partition's received records, or -1 if it was reread
-    origin: int  # its offset in the source partition
-    attempts: int  # its failed attempts in this topic
-    before: int = 0  # those in earlier topics
-    outages: int = 0  # its failures with one of the `outage_errors`, which lengthen its backoff but use no attempts
-    outage_since: int = 0  # the circuit breaker's `sequence` after the first of its latest consecutive outage errors
-    began: int = 0  # that `sequence` when its handler was last called
-    state: str = WAITING
-    error: str | None = None  # a summary of the last failure
-    failed_at: float = 0.0  # when its handler first failed on this member
-    not_before: float = 0.0  # the retry time to commit, in seconds since the epoch
-    backoff: float = 0.0  # the length of that backoff in seconds, or infinity if it is unknown
-    on_exhausted: Callable[[], None] | None = None  # continues the handling of an UNDECIDED failure
-    is_counted: bool = False  # `attempts` already includes the current attempt
-    is_alone: bool = False  # it must not be batched
-    half: object | None = None  # identifies the half of a failed batch with which it is retried
-    is_following: bool = False  # it is in a batch behind the previous record of its key
-    is_parked: bool = False  # its `weight` counts as parked in the BufferUsage
-    has_failed: bool = False  # it has failed since this member received it
-    is_stalled: bool = False  # it is held, or its dead letter or retry-topic write is overdue
+    - ``origin``: its offset in the source partition
+    - ``since``: when it was received
+    - ``began``: the circuit breaker's ``sequence`` when its handler was last called
+    - ``number``: its sequence number among the partition's received records, or -1 if it was reread
+    - ``attempts`` and ``before``: its failed attempts in this topic and in earlier topics
+    - ``outages``: its failures with one of the ``outage_errors``, which lengthen its backoff but use no attempts
+    - ``outage_since``: the circuit breaker's ``sequence`` after the first of its latest consecutive outage errors, or 0
+    - ``error``: a summary of the last failure
+    - ``failed_at``: when its handler first failed on this member, or 0
+    - ``is_counted``: ``attempts`` already includes the current attempt
+    - ``is_alone``: it must not be batched
+    - ``half``: identifies the half of a failed batch with which it is retried, or None
+    - ``is_following``: it is in a batch behind the previous record of its key
+    - ``is_parked``: its ``weight`` counts as parked in the BufferUsage
+    - ``has_failed``: it has failed since this member received it
+    - ``is_stalled``: it is held, or its dead letter or retry-topic write is overdue
+    - ``not_before``: the retry time to commit, in seconds since the epoch, or 0
+    - ``backoff``: the length of that backoff in seconds, or infinity if it is unknown
+    - ``on_exhausted``: continues the handling of a last attempt that is UNDECIDED or in BACKOFF, or None
+    """
+
+    __slots__ = (
+        "partition",
+        "offset",
+        "number",
+        "key",
+        "record",
+        "weight",
+        "since",
+        "attempts",
+        "before",
+        "outages",
+        "outage_since",
+        "error",
+        "failed_at",
+        "state",
+        "is_counted",
+        "is_alone",
+        "half",
+        "is_following",
+        "is_parked",
+        "has_failed",
+        "is_stalled",
+        "not_before",
+        "backoff",
+        "origin",
+        "began",
+        "on_exhausted",
+        "__weakref__",
+    )
+
+    def __init__(
+        self, partition: PartitionState, offset: int, key: Hashable | None, record: Record, weight: float, now: float
+    ) -> None:
+        self.partition = partition
+        self.offset = offset
+        self.key = key
+        self.record: Record | Any = record  # None once it is DONE
+        self.weight = weight
+        self.number = partition.received_count
+        self.since = now
+        self.attempts = 0
+        self.before = 0
+        self.outages = 0
+        self.outage_since = 0
+        self.state = WAITING
+        self.error: str | None = None
+        self.failed_at = 0.0
+        self.origin = offset
+        self.began = 0
+        self.not_before = 0.0
+        self.backoff = 0.0
+        self.on_exhausted: Callable[[], None] | None = None
+        self.is_counted = False
+        self.is_alone = False
+        self.half: object | None = None
+        self.is_following = False
+        self.is_parked = False
+        self.has_failed = False
+        self.is_stalled = False
 
     @property
     def all_attempts(self) -> int:
@@ -109,13 +163,11 @@ class Commit(NamedTuple):
     text: str
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class PartitionState:
     """One ownership period of a source or retry partition.
 
     ``tasks`` is {offset: Task} of the buffered unfinished records, and ``overflow`` has the deferred ones. ``load`` and
-    ``parked`` are their weights. ``ready`` are the records that may start. Other keys overtake the ``lagging``
-    ones without limit. ``busy_keys`` counts the busy ones, which are not among them if it ``waits_for_keys``.
+    ``parked`` are their weights. ``ready`` are the records that may start.
 
     ``position`` is the offset after the last received record. ``queues`` holds records that wait for
     their key. The ``source`` partition shares it with its retry partitions, whose ``delay`` is in ms.
@@ -126,58 +178,87 @@ class PartitionState:
     if older records from retry topics may be waiting for ready ones.
     """
 
-    tp: TP
-    earlier: InitVar[CommitMetadata]
-    isolating: int  # the number of records that must still run one by one
-    queues: KeyQueues
-    source: TP
-    delay: int
-    position: int = 0
-    tasks: dict[int, Task] = field(default_factory=dict)
-    ready: collections.deque[Task] = field(default_factory=collections.deque)
-    running: int = 0
-    received_count: int = 0
-    load: float = 0.0
-    parked: float = 0.0
-    overflow: DeferredKeys | None = None
-    skipped: list[range] = field(default_factory=list)  # by the application's forward seeks
-    lagging: set[Hashable] = field(default_factory=set)
-    busy_keys: int = 0
-    waits_for_keys: bool = False
-    reviewed_at: float = -math.inf  # when those three were updated
-    is_unsorted: bool = False  # whether reread records were appended to `tasks`; `offset` sorts them
-    is_closing: bool = False
-    is_over: bool = False
-    may_block_older: bool = False
-    limit: int = NO_LIMIT
-    seen: int = 0
-    chances: int = 0
-    few: int = NO_LIMIT
-    reach: int = 0
-    harmless: set[int] = field(default_factory=set)
-    # The last confirmed commit. While `is_held`, no record starts until `offered` is confirmed.
-    committed: Commit | None = None
-    offered: Commit | None = None
-    is_held: bool = True
-    aborted: AbortedRange | None = None  # after a rewind has aborted output
-    hold: TaskHold | None = None  # during a deserializer outage
-    announced: Task | None = None  # while isolating, the task whose attempt is committed in advance
-    _began_at: int = 0
-    _starts: int = 0
-    # The previous owner's metadata for records that have not been received yet
-    _done: collections.deque[tuple[int, int]] = field(default_factory=collections.deque)
-    _attempts: dict[int, int] = field(default_factory=dict)
-    not_before: dict[int, float] = field(default_factory=dict)
-    backoffs: dict[int, float] = field(default_factory=dict)
+    __slots__ = (
+        "tp",
+        "position",
+        "queues",
+        "source",
+        "delay",
+        "tasks",
+        "ready",
+        "running",
+        "received_count",
+        "load",
+        "parked",
+        "overflow",
+        "busy_key",
+        "is_unsorted",
+        "is_closing",
+        "is_over",
+        "may_block_older",
+        "limit",
+        "seen",
+        "chances",
+        "few",
+        "reach",
+        "harmless",
+        "committed",
+        "offered",
+        "aborted",
+        "is_held",
+        "hold",
+        "announced",
+        "_began_at",
+        "_starts",
+        "isolating",
+        "_done",
+        "_attempts",
+        "not_before",
+        "backoffs",
+    )
 
-    def __post_init__(self, earlier: CommitMetadata) -> None:
+    def __init__(
+        self, tp: TP, earlier: CommitMetadata, concurrency: int, queues: KeyQueues, source: TP, delay: int
+    ) -> None:
+        self.tp = tp
         self.position = earlier.offset
+        self.queues = queues
+        self.source = source
+        self.delay = delay
+        self.tasks: dict[int, Task] = {}
+        self.ready: collections.deque[Task] = collections.deque()
+        self.running = 0
+        self.received_count = 0
+        self.load = 0.0
+        self.parked = 0.0
+        self.overflow: KeyBacklogOverflow | None = None
+        self.busy_key: Hashable | None = None  # the last hot key that was too fast to defer
+        self.is_unsorted = False  # whether reread records were appended to `tasks`; `offset` sorts them
+        self.is_closing = False
+        self.is_over = False
+        self.may_block_older = False
+        self.limit = NO_LIMIT
+        self.seen = 0
+        self.chances = 0
+        self.few = NO_LIMIT
+        self.reach = 0
+        self.harmless: set[int] = set()
+        # The last confirmed commit. While `is_held`, no record starts until `offered` is confirmed.
+        self.committed: Commit | None = None
+        self.offered: Commit | None = None
+        self.is_held = True
+        self.aborted: AbortedRange | None = None  # after a rewind has aborted output
+        self.hold: TaskHold | None = None  # during a deserializer outage
+        self.announced: Task | None = None  # while isolating, the task whose attempt is committed in advance
         self._began_at = earlier.offset
         self._starts = earlier.begun + 1
-        self.skip(earlier.done, earlier.backlogs)
-        self._attempts.update(earlier.attempts)
-        self.not_before.update(earlier.not_before)
-        self.backoffs.update(earlier.backoffs)
+        # The number of records that must still run one by one
+        self.isolating = concurrency if self._starts > MAX_STARTS else 0
+        # The previous owner's metadata for records that have not been received yet
+        self._done = collections.deque(earlier.done)
+        self._attempts = dict(earlier.attempts)
+        self.not_before = dict(earlier.not_before)
+        self.backoffs = dict(earlier.backoffs)
 
     @property
     def confirmed_offset(self) -> int:
@@ -200,45 +281,11 @@ class PartitionState:
     @property
     def unfinished(self) -> int:
         """The number of unfinished records that have been received."""
-        return len(self.tasks) + sum(each.records for each in (self.overflow or {}).values())
+        return len(self.tasks) + (self.overflow.records if self.overflow else 0)
 
-    @property
-    def others_offset(self) -> int:
-        """The first unfinished offset of the keys that do not lag."""
-        others = (offset for offset, task in self.tasks.items() if task.key not in self.lagging)
-        return min(others, default=self.position)
-
-    def skip(self, ranges: Iterable[tuple[int, int]], backlogs: Mapping[int, int] = {}) -> None:
-        """Mark half-open ranges of offsets as finished before they are received, except for those keys' `backlogs`."""
+    def skip(self, ranges: Iterable[tuple[int, int]]) -> None:
+        """Mark half-open ranges of offsets as finished before they are received."""
         self._done = collections.deque(_joined(sorted([*self._done, *ranges])))
-        if backlogs and self._done:
-            self.overflow = self.overflow or DeferredKeys(self.position, self.skipped)
-            for each, first in backlogs.items():
-                self.overflow.setdefault(each, Backlog(max(first, self.position), 0)).stop = self._done[-1][1]
-            self.pass_finished()
-
-    def defer(self, key: Hashable, offset: int) -> None:
-        """Leave a record that was read in Kafka, and all later ones of its key."""
-        self.overflow = self.overflow or DeferredKeys(self.position, self.skipped)
-        backlog = self.overflow.setdefault(key_hash(key), Backlog(offset, offset + 1))
-        backlog.first = offset
-        backlog.known_key = key
-        backlog.records += 1
-        backlog.is_resumed = False
-
-    def note_seek(self, position: int, target: int) -> None:
-        """The application moves the consumer from `position`. That skips no deferred record, even during a reread."""
-        ranges = [range(each.start, min(each.stop, target)) for each in self.skipped if each.stop > self.offset]
-        self.skipped[:] = filter(None, [*ranges, range(max(position, self.position), target)])
-        if self.overflow is not None:
-            self.overflow.suspend(math.inf)
-            self.overflow.rewound_to = target if target < self.position else math.inf
-
-    def pass_finished(self) -> None:
-        """With deferred records, move ``position`` past finished ranges, so that only rereads need to fetch them."""
-        while self.overflow and self._done and self._done[0][0] <= self.position:
-            self.position = max(self.position, self._done.popleft()[1])
-            self.received_count += 1
 
     def note_aborted(self, previous: PartitionState, target: int, offsets: list[int]) -> None:
         """A rewind of `previous` to `target` has aborted the output of these ascending offsets."""
@@ -249,15 +296,12 @@ class PartitionState:
         if earlier is not None and previous.confirmed_offset < earlier.stop:
             self.aborted = earlier.joined(self.aborted or earlier)
 
-    def received(self, offset: int, key: Hashable | None) -> int | None:
-        """Register the next record. Return its earlier failed attempts, or None if it is finished or stays deferred."""
+    def received(self, offset: int) -> int | None:
+        """Register the next record. Return its earlier failed attempts, or None if it is already finished."""
         if self.overflow is not None:
-            self.pass_finished()
-            backlog = self.overflow.read(key, offset, offset >= self.position)
-            if backlog is not None or offset < self.position:
-                self.received_count += offset >= self.position
-                self.position = max(self.position, offset + 1)
-                return self._attempts.pop(offset, 0) if backlog is not None and backlog.is_resumed else None
+            was_deferred = self.overflow.read(offset)
+            if offset < self.position:
+                return 0 if was_deferred else None
         self.position = offset + 1
         self.received_count += 1
         attempts = self._attempts.pop(offset, 0)
@@ -275,26 +319,19 @@ class PartitionState:
             self.tasks = dict(sorted(self.tasks.items()))
             self.is_unsorted = False
         if self.overflow:
-            return min(self.first_deferred, next(iter(self.tasks), self.position))
+            return min(next(self.overflow.ranges())[0], next(iter(self.tasks), NO_LIMIT))
         if self.tasks:
             return next(iter(self.tasks))
         # A previous owner may have finished the next records.
         return next((stop for first, stop in self._done if first <= self.position < stop), self.position)
 
-    @property
-    def first_deferred(self) -> int:
-        return min((each.first for each in (self.overflow or {}).values()), default=NO_LIMIT)
-
-    def metadata(self, is_by_key: bool = False) -> CommitMetadata:
-        """Return the commit metadata. A gap between unfinished records is listed only if it contained a record.
-
-        It ends at the first deferred record, unless it `is_by_key`, and lists backlogs instead of their records.
-        """
+    def metadata(self) -> CommitMetadata:
+        """Return the commit metadata. A gap between unfinished records is listed only if it contained a record."""
         done = []
         attempts = {}
         at = self.offset
         number = self.received_count
-        unread = at if self.overflow else max(at, self.position)
+        unread = max(at, self.position)
         not_before = {offset: due for offset, due in self.not_before.items() if offset >= unread}
         backoffs = {offset: seconds for offset, seconds in self.backoffs.items() if offset >= unread}
         for offset, task in self.tasks.items():
@@ -309,34 +346,28 @@ class PartitionState:
                     backoffs[offset] = task.backoff
             at = offset + 1
             number = task.number + 1
-        backlogs: dict[int, int] = {}
-        if is_by_key:
-            done, backlogs = self._by_key()
+        if self.overflow:
+            done = list(itertools.islice(self._gaps(self.overflow), MAX_RANGES))
         elif self.tasks and number <= self.received_count and at < self.position:
             done.append((at, self.position))
-        if self._done:
-            done = _joined(done + [(max(first, unread, self.position), stop) for first, stop in self._done])
+        if self._done and not (self.overflow and len(done) == MAX_RANGES):
+            done = _joined(done + [(max(first, unread), stop) for first, stop in self._done])
         attempts.update((offset, times) for offset, times in self._attempts.items() if offset >= unread)
-        found = CommitMetadata(self.offset, self.begun, done, attempts, not_before, backoffs, backlogs)
-        if self.overflow and not backlogs:
-            return truncated(found._replace(done=done[:MAX_RANGES]), self.first_deferred)
-        return found
+        return CommitMetadata(self.offset, self.begun, done, attempts, not_before, backoffs)
 
-    def _by_key(self) -> tuple[list[tuple[int, int]], dict[int, int]]:
-        """Return the received ranges that are finished except for some keys' backlogs, and those backlogs."""
-        backlogs = {each: backlog.first for each, backlog in (self.overflow or {}).items()}
-        offsets: dict[Hashable, list[int]] = collections.defaultdict(list)
-        for offset, task in self.tasks.items():
-            offsets[task.key].append(offset)
-        others = offsets.pop(None, [])
-        for key, found in offsets.items():
-            each = key_hash(key)
-            if each in backlogs or len(found) >= RECORDS_PER_KEY:
-                backlogs[each] = min(found[0], backlogs.get(each, NO_LIMIT))
-            else:
-                others += found
-        others.sort()
-        return _joined(zip([self.offset, *(offset + 1 for offset in others)], [*others, self.position])), backlogs
+    def _gaps(self, overflow: KeyBacklogOverflow) -> Iterator[tuple[int, int]]:
+        """Yield the ranges of received offsets that are neither buffered nor deferred."""
+        at = self.offset
+        tasks = self.tasks
+        # A busy key has long runs, and merging them record by record would block the event loop.
+        buffered = zip(
+            [offset for offset in tasks if offset - 1 not in tasks],
+            [offset + 1 for offset in tasks if offset + 1 not in tasks],
+        )
+        for first, stop in heapq.merge(buffered, overflow.ranges(), [(self.position, self.position)]):
+            if at < first:
+                yield at, first
+            at = stop
 
     def reset_budget(self) -> None:
         """Invalidate the result of ``plan_budget``."""

@@ -4,22 +4,13 @@ import collections
 import math
 from collections.abc import Callable, Collection, Hashable, Iterable
 
-from kiel.handlers.tracker import buffer_usage, commit_metadata
+from kiel.handlers.tracker import commit_metadata
 from kiel.handlers.tracker.backoff_scheduler import BackoffScheduler
 from kiel.handlers.tracker.buffer_usage import BufferUsage
-from kiel.handlers.tracker.deferred_keys import key_hash
 from kiel.handlers.tracker.key_queues import KeyQueues
 from kiel.handlers.tracker.partition_state import NO_LIMIT, NONE, RUNNING, WAITING, Commit, Entry, PartitionState, Task
 from kiel.type_aliases import TP
 lazy from kiel.protocol.records.record_interface import Record
-
-# After this many starts without progress, the records that may have been running each time run one by one, to isolate a
-# poison pill.
-MAX_STARTS = 3
-
-# A listed key needs this much commit metadata. A busy one gets more, for other keys' records: 256 fit by default.
-MIN_CHARACTERS_PER_KEY = 10
-CHARACTERS_PER_BUSY_KEY = 16
 
 
 class TrackedPartitions:
@@ -27,8 +18,7 @@ class TrackedPartitions:
 
     ``is_open`` is the gate: it returns whether handlers may start for a source partition. Its owner sets it, and calls
     ``reopen`` when it may have become true. ``on_queued``, if set, is called with the Task that holds the key of
-    each new record that must wait. ``on_held`` is called when a partition's records begin to wait for its next commit,
-    and ``on_truncated`` with a partition and the offset from which its finished records do not fit in the metadata.
+    each new record that must wait. ``on_held`` is called when a partition's records begin to wait for its next commit.
 
     :param concurrency: maximum number of running records
     :param max_attempts: number of attempts before a record's retries are exhausted
@@ -60,7 +50,6 @@ class TrackedPartitions:
         self.is_open: Callable[[TP], bool] = lambda source: True
         self.on_queued: Callable[[Task], None] | None = None
         self.on_held: Callable[[], None] = lambda: None
-        self.on_truncated: Callable[[TP, int], None] = lambda tp, offset: None
         # Partitions that have given up their turn because the gate was closed
         self._withheld: dict[PartitionState, None] = {}
         self._partitions: dict[TP, PartitionState] = {}
@@ -73,7 +62,6 @@ class TrackedPartitions:
         """Lower the maximum metadata length to what the brokers accept."""
         self.max_characters = max_characters
         self._metadata_bytes = commit_metadata.room(max_characters)
-        self.buffer.max_busy_keys = max_characters // CHARACTERS_PER_BUSY_KEY
         if self._is_exact:
             for partition in self._partitions.values():
                 partition.reset_budget()
@@ -87,15 +75,11 @@ class TrackedPartitions:
         its `source` partition, which need not be tracked yet.
         """
         earlier = commit_metadata.read(text, offset, end)
-        if earlier.backlogs and not self.buffer.can_defer:
-            # `ordering` or `transactional_id` has changed, so the keys' backlogs could not be told from the rest.
-            earlier = earlier._replace(done=[])
         if end <= offset:
             # There was no record that could have crashed a process.
             earlier = earlier._replace(begun=0)
         queues = self._queues.setdefault(source or tp, KeyQueues())
-        isolating = self._concurrency if earlier.begun >= MAX_STARTS else 0
-        partition = PartitionState(tp, earlier, isolating, queues, source or tp, delay)
+        partition = PartitionState(tp, earlier, self._concurrency, queues, source or tp, delay)
         if self._is_exact:
             partition.reset_budget()
         queues.partitions[delay] = partition
@@ -110,23 +94,25 @@ class TrackedPartitions:
         those beyond `max_records`, must be read again from ``position``. The start count begins anew.
         """
         tp = previous.tp
-        progress = commit_metadata.truncated(previous.metadata(is_by_key=bool(previous.overflow)), target)
+        progress = commit_metadata.truncated(previous.metadata(), target)
         self.begin(tp, progress.offset, "", target)
         partition = self._partitions[tp]
         # If no further commit succeeds, the consumer must return to this one.
         partition.committed = previous.committed
         tasks = list(previous.tasks.values())
-        end = min(target, previous.first_deferred)
+        end = target
         if len(tasks) > max_records:
             end = min(end, tasks[max_records].offset)
+        if previous.overflow:
+            end = min(end, next(previous.overflow.ranges())[0])
         after_finished = {stop for _, stop in progress.done}
         for task in tasks:
             if task.offset >= end:
                 break
-            self.passed(tp, task.offset, is_done=bool(progress.backlogs) or task.offset in after_finished)
+            self.passed(tp, task.offset, is_done=task.offset in after_finished)
             self.add(tp, task.offset, task.key, task.record, task.weight, now)
-        self.passed(tp, end, is_done=bool(progress.backlogs) or end in after_finished)
-        partition.skip([(first, stop) for first, stop in progress.done if stop > end], progress.backlogs)
+        self.passed(tp, end, is_done=end in after_finished)
+        partition.skip((first, stop) for first, stop in progress.done if stop > end)
 
     def begin_rolled_back(self, previous: PartitionState, first_aborted: int, target: int) -> None:
         """Like ``begin_rewound``, if output before `target` is aborted. Uncommitted records must be read again."""
@@ -236,19 +222,12 @@ class TrackedPartitions:
         partition = self._partitions[tp]
         return partition.position if partition.overflow is None else partition.overflow.cursor
 
-    def is_rewind(self, tp: TP, offset: int) -> bool:
-        """Whether the consumer has moved back to reach `offset`, other than for a reread."""
-        partition = self._partitions[tp]
-        if partition.overflow is not None and partition.overflow.rewound_to <= offset < partition.position:
-            return True
-        return offset < self.position(tp)
-
     def is_idle_at(self, tp: TP, position: int) -> bool:
         """Whether the partition is tracked up to `position`, and has no unfinished record."""
         partition = self._partitions.get(tp)
-        if partition is None or partition.position != position:
+        if partition is None:
             return False
-        return not (partition.tasks or partition.overflow or partition.lagging)
+        return partition.position == position and not partition.tasks and partition.overflow is None
 
     def passed(self, tp: TP, position: int, is_done: bool = False) -> None:
         """Advance to `position`, past transaction markers or compacted offsets.
@@ -257,7 +236,7 @@ class TrackedPartitions:
         """
         partition = self._partitions[tp]
         if partition.overflow is not None and position > partition.overflow.cursor:
-            partition.overflow.cursor = position
+            partition.overflow.advance(position)
             self._dirty[partition] = None
         if position > partition.position:
             partition.position = position
@@ -265,7 +244,6 @@ class TrackedPartitions:
                 partition.received_count += 1
                 partition.reach = position
             self._dirty[partition] = None
-            partition.pass_finished()
             for task in partition.queues.unblock_all() if partition.delay != NONE else ():
                 self._make_ready_again(task)
 
@@ -316,7 +294,7 @@ class TrackedPartitions:
         is_retry = partition.delay != NONE
         for offset, key, record, weight in entries:
             is_reread = offset < partition.position
-            attempts = partition.received(offset, key)
+            attempts = partition.received(offset)
             if is_retry:
                 queues.received(key, partition.delay, offset)
                 blocked = queues.unblock(key)
@@ -326,10 +304,11 @@ class TrackedPartitions:
                 self._dirty[partition] = None
                 continue
             count += 1
-            if buffer.parked >= buffer.defer_from and buffer.must_defer(partition, key, offset):
-                partition.defer(key, offset)
-                continue
-            task = Task(partition, offset, key, record, weight, now, partition.received_count, offset, attempts)
+            if buffer.parked >= buffer.defer_from or partition.overflow is not None:
+                if buffer.defer(partition, key, offset, now):
+                    continue
+            task = Task(partition, offset, key, record, weight, now)
+            task.attempts = attempts
             tasks[offset] = task
             if is_reread:
                 task.number = -1
@@ -353,35 +332,6 @@ class TrackedPartitions:
                 self._give_turn(holder.partition)
         self._give_turn(partition)
         return count
-
-    def review_keys(self, partition: PartitionState, now: float) -> None:
-        """Find the lagging keys of a source partition, at intervals, and let the other keys overtake them."""
-        if not self.buffer.has_keys or now < partition.reviewed_at + buffer_usage.BUSY_SECONDS / 10:
-            return
-        partition.reviewed_at = now
-        before = len(partition.lagging)
-        can_start = partition in self._turns and self._schedule.limit.rate is None
-        has_slots = not partition.ready or (can_start and self.running + len(partition.ready) <= self._concurrency)
-        for head in self.buffer.find_lagging(partition, now, has_slots):
-            for task in partition.queues.behind(head):
-                self._set_parked(task, task.is_parked or self.buffer.can_park(task, head))
-        if len(partition.lagging) != before:
-            self._dirty[partition] = None
-        if self.buffer.parked >= 1.5 * self.buffer.defer_from and len(partition.lagging) <= self.buffer.max_busy_keys:
-            self._evict(partition)
-
-    def _evict(self, partition: PartitionState) -> None:
-        """Defer buffered records of lagging keys. Each new one brings some along, and they would fill the budget."""
-        hashes = collections.Counter(map(key_hash, partition.queues.heads))
-        for key, head in partition.queues.heads.items():
-            # The reread would also take another key with the same hash, and repeat its records out of order.
-            if key in partition.lagging and hashes[key_hash(key)] == 1:
-                for task in partition.queues.shorten(head, partition):
-                    self._set_parked(task, False)
-                    partition.load -= task.weight
-                    self.buffer.load -= task.weight
-                    del partition.tasks[task.offset]
-                    partition.defer(key, task.offset)
 
     def _set_parked(self, task: Task, is_parked: bool) -> None:
         if task.is_parked != is_parked:
@@ -411,9 +361,9 @@ class TrackedPartitions:
         if partition.ready and not (partition.is_held or partition in self._withheld or partition.is_over):
             self._turns[partition] = None
 
-    def is_full(self, tp: TP, capacity: int) -> bool:
+    def is_full(self, tp: TP, capacity: int, now: float) -> bool:
         """Whether the partition has used its part of a buffer with a total weight of `capacity`."""
-        return self.buffer.is_full(self._partitions[tp], capacity, len(self._partitions))
+        return self.buffer.is_full(self._partitions[tp], capacity, len(self._partitions), now)
 
     def waits_for_slot(self, partition: PartitionState) -> bool:
         """Whether the partition's ready records wait only for a concurrency slot or the rate limit."""
@@ -457,43 +407,17 @@ class TrackedPartitions:
         """Return a Commit for each partition that has changed since its last commit, except for some topics."""
         found = {}
         for partition in [each for each in self._dirty if each.tp[0] not in excluded]:
-            commit = self._next_commit(partition)
+            metadata = partition.metadata()
+            # The metadata shows a later consume() that records may be waiting in retry topics.
+            has_retries = partition.delay == NONE and len(partition.queues.partitions) > 1
+            text = commit_metadata.write(metadata, self.max_characters, self._is_exact, is_required=has_retries)
+            commit = Commit(metadata.offset, text)
             if partition.is_held or commit != partition.committed:
                 found[partition.tp] = commit
                 partition.offered = commit
             else:
                 del self._dirty[partition]
         return found
-
-    def _next_commit(self, partition: PartitionState) -> Commit:
-        """Prefer metadata that lists records, which older members can read, to metadata that lists keys."""
-        limit = self.max_characters
-        has_keys = partition.delay == NONE and self.buffer.can_defer
-        # The metadata shows a later consume() that records may be waiting in retry topics.
-        has_retries = partition.delay == NONE and len(partition.queues.partitions) > 1
-
-        def write(metadata: commit_metadata.CommitMetadata, characters: int, is_exact: bool) -> str:
-            # A key that is catching up may have no buffered record, and so be missing from `lagging`.
-            if has_keys and (count := len(partition.lagging) or len(metadata.backlogs)):
-                metadata = metadata._replace(lagging_keys=count, others_offset=partition.others_offset)
-            return commit_metadata.write(metadata, characters, is_exact, has_retries)
-
-        keys = max(len(partition.lagging), len(partition.overflow or ()))
-        can_list_keys = has_keys and keys <= limit // MIN_CHARACTERS_PER_KEY
-        metadata = partition.metadata(is_by_key=can_list_keys and bool(partition.overflow))
-        if can_list_keys:
-            text = write(metadata, NO_LIMIT, False)
-            if len(text) > limit:
-                # Finished records take precedence over attempts and retry times.
-                text = write(partition.metadata(is_by_key=True), limit, True)
-            if len(text) <= limit:
-                return Commit(metadata.offset, text)
-        text = write(metadata, limit, self._is_exact)
-        kept = commit_metadata.read(text, metadata.offset, NO_LIMIT)
-        finished = partition.position - metadata.offset - partition.unfinished if partition.overflow else 0
-        if self.buffer.has_metadata and (kept.end < metadata.end or finished > sum(b - a for a, b in kept.done)):
-            self.on_truncated(partition.tp, kept.end)
-        return Commit(metadata.offset, text)
 
     def confirm(self, tp: TP, commit: Commit) -> None:
         """Record a successful commit. Records that finished after ``commits`` returned it go into the next one."""

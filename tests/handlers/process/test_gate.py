@@ -9,8 +9,8 @@ import pytest
 
 import kiel
 from kiel.handlers.tracker.backoff_scheduler import BackoffScheduler
+from kiel.handlers.tracker.partition_state import MAX_STARTS
 from kiel.handlers.tracker.record_tracker import RecordTracker
-from kiel.handlers.tracker.tracked_partitions import MAX_STARTS
 from kiel.web import health
 from tests.support.clients import grouped_consumer_of
 from tests.support.processing_helpers import SHORT_BACKOFF, member, produce_orders, total_committed

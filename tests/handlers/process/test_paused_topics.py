@@ -57,8 +57,8 @@ def test_paused_records_leave_the_buffer_to_other_topics_up_to_a_limit(bulk_reco
     tracker = new_tracker(2, bulk_records)
     for offset in range(1, CAPACITY // 2 - 1):
         tracker.add(LIVE, offset, None, b"")
-    assert tracker.is_full(LIVE, CAPACITY)
+    assert tracker.is_full(LIVE, CAPACITY, 0)
     pause_bulk(tracker)
     tracker.take(0)
     tracker.reopen()
-    assert tracker.is_full(LIVE, CAPACITY) != has_space
+    assert tracker.is_full(LIVE, CAPACITY, 0) != has_space

@@ -7,7 +7,7 @@ import pytest
 
 import kiel
 from kiel.handlers.process import context
-from kiel.handlers.tracker.tracked_partitions import MAX_STARTS
+from kiel.handlers.tracker.partition_state import MAX_STARTS
 from kiel.testing.state.errors import codes
 from tests.clients.consumers.test_consumer_py3 import run
 from tests.support import ranges, seek_handlers

@@ -88,10 +88,10 @@ async def test_stalled_on_failure_calls_stay_bounded(cluster, key):
     assert calls == list(range(1, RECORDS, 2))
 
 
-@pytest.mark.parametrize("seconds, calls", [(0.1, 20), (2, 3)])
+@pytest.mark.parametrize("seconds, calls", [(0.1, 20), (2, 3), (12, 2)])
 @async_test
 async def test_busy_key_is_overtaken_no_further_for_its_rejections(cluster, seconds, calls):
-    """Until its records have waited for BUSY_SECONDS, it is an ordinary backlog."""
+    """The commit metadata could not list the finished records, so a rebalance would redeliver them."""
     cluster.produce_many("orders", range(RECORDS), key=one_invalid_key)
     leads = []
 

@@ -18,7 +18,6 @@ from kiel.handlers.tracker.circuit_breaker import CircuitBreaker
 from kiel.handlers.tracker.partition_state import DONE, EXHAUSTED
 from kiel.handlers.tracker.record_tracker import RecordTracker
 from kiel.runtime import backoff
-from tests.support.record_trackers import finished_offsets
 
 TP = ("orders", 0)
 BUFFER = 200
@@ -56,12 +55,12 @@ class Simulation:
         tracker = self.tracker
         end = self.now + seconds
         while self.now < end:
-            self.follow()
-            while tracker.position(TP) < len(self.keys) and not tracker.is_full(TP, BUFFER):
-                tracker.add(TP, tracker.position(TP), self.key(tracker.position(TP)), "record", now=self.now)
+            tracker.buffer.next_seek(tracker.partition(TP))
+            while tracker.position(TP) < len(self.keys) and not tracker.is_full(TP, BUFFER, self.now):
+                tracker.add(TP, tracker.position(TP), self.keys[tracker.position(TP)], "record", now=self.now)
                 self.reads += 1
                 if self.reads % 50 == 0:
-                    self.follow()
+                    tracker.buffer.next_seek(tracker.partition(TP))
             tasks = tracker.take(self.now)
             for task in tasks:
                 if task.state == EXHAUSTED:
@@ -78,14 +77,6 @@ class Simulation:
             if self.now >= finish:
                 self.finish(heapq.heappop(self.running)[2])
         return self
-
-    def key(self, offset):
-        return str(self.keys[offset]).encode()
-
-    def follow(self):
-        partition = self.tracker.partition(TP)
-        self.tracker.buffer.next_seek(partition, len(self.keys), self.now)
-        self.tracker.review_keys(partition, self.now)
 
     def finish(self, task):
         if not self.fails(task.offset, self.now):
@@ -170,10 +161,9 @@ def test_deferred_backlog_is_reread_in_order_and_never_committed_early(seed):
     }
     while partition.offset < len(keys):
         assert simulation.run(0.1 if simulation.running else 0.5).now < 100 and len(partition.tasks) < 3 * BUFFER
-        assert (
-            finished_offsets(partition.metadata(is_by_key=True), simulation.key)
-            == simulation.succeeded | simulation.exhausted
-        )
+        metadata = partition.metadata()
+        committed = set(range(metadata.offset)).union(*[range(*each) for each in metadata.done])
+        assert committed == simulation.succeeded | simulation.exhausted
     assert simulation.run(1).tracker.buffer.parked == pytest.approx(0) and partition.overflow is None
 
 
@@ -212,8 +202,8 @@ def test_commit_metadata_lists_every_record_that_overtakes_a_busy_key(share):
     simulation = Simulation(2, keys, lambda *_: False, seconds=0.1).run(15)
     commit = simulation.tracker.commits()[TP]
     metadata = commit_metadata.read(commit.text, commit.offset, len(keys))
-    assert finished_offsets(metadata, simulation.key) == simulation.succeeded
-    assert simulation.tracker.partition(TP).position > 15000
+    assert set(range(commit.offset)).union(*[range(*each) for each in metadata.done]) == simulation.succeeded
+    assert len(metadata.done) > 400
 
 
 def test_deferred_records_removed_by_compaction_are_skipped():
@@ -221,8 +211,8 @@ def test_deferred_records_removed_by_compaction_are_skipped():
     partition = tracker.partition(TP)
     while partition.tasks:
         tracker.done(*tracker.take(10))
-    assert tracker.buffer.next_seek(partition, 1000, 10) == partition.offset < 999
-    assert tracker.add(TP, 999, b"hot", "record") and partition.offset == 999
+    assert tracker.buffer.next_seek(partition) == partition.offset < 999
+    assert tracker.add(TP, 999, "hot", "record") and partition.offset == 999
 
 
 @pytest.mark.parametrize("setting", [{}, {"max_open": 60}, {"threshold": None}, {"threshold": 51}], ids=str)

@@ -10,8 +10,6 @@ from hypothesis import strategies as st
 
 from kiel.handlers.tracker import commit_metadata
 from kiel.handlers.tracker.commit_metadata import CommitMetadata
-from kiel.handlers.tracker.deferred_keys import key_hash
-from kiel.protocol.primitives import uvarint
 
 
 @st.composite
@@ -47,17 +45,6 @@ def test_truncation_drops_highest_offsets(original, limit):
     assert found.done == original.done[: len(found.done)]
     assert found.attempts.items() <= original.attempts.items()
     assert set(found.not_before) == set(original.not_before).intersection(found.attempts)
-
-
-@given(metadata_values(), st.dictionaries(st.integers(0, 2**32 - 1), st.integers(0, 10**5)), st.integers(0, 400))
-def test_backlogs_round_trip_and_truncation_keeps_those_within_the_ranges(original, distances, limit):
-    backlogs = {each: original.offset + distance for each, distance in distances.items()}
-    original = original._replace(backlogs=backlogs, lagging_keys=3, others_offset=original.end)
-    assert commit_metadata.read(commit_metadata.write(original, 10**9), original.offset, 2**63) == original
-    text = commit_metadata.write(original, limit)
-    found = commit_metadata.read(text, original.offset, 2**63)
-    assert len(text) <= limit and found.done == commit_metadata.truncated(original, found.end).done
-    assert commit_metadata.truncated(original, found.end).backlogs.items() <= found.backlogs.items()
 
 
 @given(metadata_values(), st.integers(0, 5000))
@@ -131,11 +118,3 @@ def test_retry_times_are_appended_after_the_fields_older_members_read():
     text = commit_metadata.write(CommitMetadata(5, 1, [(7, 9)], {5: 2}, {5: 1.8e9}))
     old, new = [zlib.decompress(base64.b64decode(each[6:])) for each in ("kiel1:eNpjZWRiYmJkYAIAAFoAEA==", text)]
     assert text.startswith("kiel1:") and new.startswith(old) and new != old
-
-
-def test_older_members_see_no_ranges_if_keys_are_listed():
-    backlogs = {key_hash(b"tenant"): 6}
-    metadata = CommitMetadata(5, 1, [(5, 9)], {6: 2}, backlogs=backlogs, lagging_keys=1, others_offset=9)
-    stored = bytes([5, 1, 0, 1, 1, 2, 0, 0, 1, 9, 1, 1]) + uvarint(0x4E59C462) + bytes([2, 0, 4])
-    assert zlib.decompress(base64.b64decode(commit_metadata.write(metadata)[6:])) == stored
-    assert commit_metadata.read("kiel1:" + base64.b64encode(zlib.compress(stored)).decode(), 5, 9) == metadata

@@ -9,9 +9,8 @@ import pytest
 
 from kiel.handlers.tracker import commit_metadata
 from kiel.handlers.tracker.backoff_scheduler import BackoffScheduler
-from kiel.handlers.tracker.partition_state import EXHAUSTED, Commit, PartitionState, Task
+from kiel.handlers.tracker.partition_state import EXHAUSTED, MAX_STARTS, Commit, PartitionState, Task
 from kiel.handlers.tracker.record_tracker import RecordTracker
-from kiel.handlers.tracker.tracked_partitions import MAX_STARTS
 from tests.support.record_trackers import TP, confirm_commits, new_tracker
 
 
@@ -415,6 +414,6 @@ def test_only_the_tracker_changes_a_task():
     for path in paths + [path for folder in folders for path in (package / folder).glob("*.py")]:
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and node.attr in Task.__slots__:
-                if getattr(node.value, "id", None) not in ("self", "job", "source", "event", "status", "history"):
+                if getattr(node.value, "id", None) not in ("self", "job", "source", "overflow", "status", "history"):
                     writers.add(f"{path.parent.name}/{path.stem}")
     assert writers == {"tracker/tracked_partitions", "tracker/record_tracker", "share/record_tracker"}

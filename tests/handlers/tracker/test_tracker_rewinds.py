@@ -1,6 +1,5 @@
 """The progress of a partition that RecordTracker drops and begins again."""
 
-import math
 import random
 
 import pytest
@@ -33,7 +32,7 @@ def test_rewind_leaves_exactly_the_unfinished_and_rewound_records(defers, max_re
         tracker = new_tracker()
         tracker.buffer = BufferUsage(max_parked=4, can_defer=defers)
         for offset in range(COUNT):
-            tracker.add(TP, offset, b"failing" if offset in failing else None, b"")
+            tracker.add(TP, offset, "failing" if offset in failing else None, b"")
             for task in tracker.take(0):
                 if task.key:
                     tracker.failed(task, 0)
@@ -49,12 +48,7 @@ def test_rewind_leaves_exactly_the_unfinished_and_rewound_records(defers, max_re
         commit = confirm_commits(tracker)
         assert commit_metadata.read(commit.text, commit.offset, COUNT).begun <= 1
         assert len(tracker.partition(TP).tasks) <= max_records
-        successor = new_tracker()
-        successor.drop([TP])
-        successor.buffer = BufferUsage(can_defer=defers)
-        successor.begin(TP, commit.offset, commit.text, COUNT)
-        tracker.buffer.defer_from = math.inf
-        for owner in tracker, successor:
+        for owner in tracker, new_tracker(commit.offset, commit.text):
             for offset in range(owner.position(TP), COUNT):
-                owner.add(TP, offset, b"failing" if offset in failing else None, b"")
+                owner.add(TP, offset, None, b"")
             assert list(owner.partition(TP).tasks) == expected, seed

@@ -6,7 +6,7 @@ import math
 
 from tests.simulation.checks.exemptions import faults_during, is_disturbed
 from tests.simulation.checks.processing_commits import committed_writes, is_retry_topic, skipped
-from tests.simulation.history import APPLIED, DISTURBED, FAILED, LAGGING, OUTAGE, PAUSED, STALLED, SUCCEEDED, Violation
+from tests.simulation.history import APPLIED, DISTURBED, FAILED, OUTAGE, PAUSED, STALLED, SUCCEEDED, Violation
 
 # The rate limiter allows a burst of this length, which includes a few iterations between admission and handler call.
 BURST_SECONDS = 0.02 + 0.03
@@ -267,17 +267,6 @@ def busy_key_recovers(history):
                 yield Violation("key did not recover", f"r{job.id} waited {call.began_at - job.produced_at:.1f} s")
 
 
-def lagging_keys_hold_no_other_key(history):
-    """While some keys lag, all records of the others succeed. The workload prolongs the lag to give them time."""
-    for lag in (each for each in history.conditions if each.kind == LAGGING):
-        yield APPLIED
-        calls = (call for call in history.calls if call.outcome == SUCCEEDED and call.ended_at <= lag.end)
-        handled = {each for call in calls for each in call.record_ids}
-        others = [job.id for job in history.jobs.values() if job.key not in lag.subject and job.produced_at < lag.end]
-        if not handled.issuperset(others):
-            yield Violation("lagging key held another", f"r{min(set(others) - handled)} until {lag.end:.3f}")
-
-
 def _was_free(history, job, call, earlier):
     """Whether the member of `call` could have started the job at once. `earlier` are its calls until then.
 
@@ -412,7 +401,6 @@ CHECKS = (
     only_new_failures_open_the_breaker,
     dead_letters_have_failed,
     busy_key_recovers,
-    lagging_keys_hold_no_other_key,
     breaker_delays_no_first_attempt,
     handlers_start_behind_an_open_gate,
     permanent_errors_are_not_retried,

@@ -7,7 +7,7 @@ import math
 import zlib
 
 from kiel.protocol.records import varints
-from tests.simulation import request_trace, situations
+from tests.simulation import request_trace
 from tests.simulation.checks.exemptions import is_disturbed
 from tests.simulation.history import APPLIED, COMMITTED, SUCCEEDED, Violation, format_ids
 
@@ -17,43 +17,19 @@ METADATA_PREFIX = "kiel1:"
 Copy = collections.namedtuple("Copy", "time topic partition offset")
 
 
-def _numbers(metadata):
+def finished_ranges(metadata):
+    """Return the ranges of offsets that commit metadata lists as finished, as the oldest members read them."""
+    if not metadata.startswith(METADATA_PREFIX):
+        return []
     data = zlib.decompress(base64.b64decode(metadata[len(METADATA_PREFIX) :]))
+    numbers = []
     position = 0
     while position < len(data):
         number, position = varints.decode_raw(data, position, varints.INT64_BYTES)
-        yield number
-
-
-def finished_ranges(metadata):
-    """Return what commit metadata lists: the finished ranges, and {hash of a key: where they stop applying to it}."""
-    if not metadata.startswith(METADATA_PREFIX):
-        return [], {}
-    numbers = _numbers(metadata)
-
-    def take(count):
-        return list(itertools.islice(numbers, count))
-
-    def offsets():
-        return list(itertools.accumulate([offset, *take(next(numbers, 0))]))[1:]
-
-    offset, _ = take(2)
-    bounds = offsets()
-    take(2 * next(numbers))  # attempts
-    take(3 * next(numbers, 0) + 1)  # retry times
-    take(2)  # for monitoring
-    backlogs = {next(numbers): first for first in offsets()}
-    # The oldest members read only the first ranges, and apply them to every key.
-    if backlogs and not bounds:
-        bounds = offsets()
-    else:
-        backlogs = {}
-    return [range(first, stop) for first, stop in zip(bounds[::2], bounds[1::2])], backlogs
-
-
-@situations.observed("a commit listed the backlogs of keys")
-def _has_listed_keys(history):
-    return bool(history.jobs) and any(finished_ranges(each.metadata)[1] for each in history.group_commits)
+        numbers.append(number)
+    offset, _, count, *rest = numbers
+    bounds = list(itertools.accumulate([offset, *rest[:count]]))
+    return [range(first, stop) for first, stop in zip(bounds[1::2], bounds[2::2])]
 
 
 def committed_writes(history):
@@ -107,18 +83,14 @@ def _finish_times(history):
 def _group_states(history):
     """Yield (the last Commit, a function of a Copy that returns whether the group skips it) after each request."""
     committed = {}
-    keys = {copies[0][1:]: history.jobs[job_id].key for job_id, copies in _copies(history).items()}
 
     def is_passed(copy):
-        offset, ranges, backlogs = committed.get((copy.topic, copy.partition), (0, (), {}))
-        key = keys.get(copy[1:])
-        if key is not None and copy.offset >= backlogs.get(zlib.crc32(key), math.inf):
-            ranges = ()
+        offset, ranges = committed.get((copy.topic, copy.partition), (0, ()))
         return copy.offset < offset or any(copy.offset in each for each in ranges)
 
     for _, commits in itertools.groupby(history.group_commits, lambda each: each.time):
         for commit in commits:
-            committed[commit.topic, commit.partition] = commit.offset, *finished_ranges(commit.metadata)
+            committed[commit.topic, commit.partition] = commit.offset, finished_ranges(commit.metadata)
         yield commit, is_passed
 
 

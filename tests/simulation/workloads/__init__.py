@@ -9,7 +9,6 @@ from tests.simulation.workloads import (
     group_members,
     grouped_members,
     groups,
-    lagging_keys,
     manual_workers,
     operation,
     pauses,
@@ -212,11 +211,4 @@ WORKLOADS["replay"] = Workload(
     # The members look for a new replay topic every 10 s.
     fault_seconds=(20, 30),
     spares=("tour", "grouped", "process", "produce", "share"),
-)
-WORKLOADS["lagging-keys"] = Workload(
-    lagging_keys.run,
-    3,
-    (groups.INPUT,),
-    excluded_faults=tuple(name for name in FAULTS if name not in lagging_keys.FAULTS),
-    spares=("tour", "process", "single", "group", "grouped"),
 )

@@ -77,8 +77,6 @@ async def run(world):
 class Service:
     """The members, their input and the dependency that their handlers call."""
 
-    SMALL_BUFFER_SHARE = 1 / 3
-
     def __init__(self, world):
         self._world = world
         self._history = world.history
@@ -377,7 +375,7 @@ class Service:
             return
         options = self._choose_options(name, process.random.choice)
         process.log(f"starts with {dict(options, executor=bool(options['executor']))}")
-        has_small_buffer = process.random.random() < self.SMALL_BUFFER_SHARE
+        has_small_buffer = process.random.random() < 1 / 3
         self._options[name] = dict(options, has_small_buffer=has_small_buffer, drain_seconds=self._drain_seconds())
         member = Member(process, self._options[name])
         member.consumer = await connect_consumer(

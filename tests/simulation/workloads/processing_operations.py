@@ -261,7 +261,7 @@ class ProcessingOperation(OperatedService):
         await asyncio.sleep(self.random.choice([0.5, 2.5]))
         async with self.stopped():
             if self._metadata_bytes < DEFAULT_METADATA_BYTES and not self.is_transactional:
-                # Manual: "a rebalance redelivers the finished records that the metadata cannot list".
+                # Manual: "Records that finished beyond those are redelivered after a rebalance".
                 for each in sorted(set(ids) - set(self.ledger.due)):
                     self.ledger.allow(each)
         await asyncio.sleep(self.random.choice([0, 1]))
