@@ -106,13 +106,13 @@ def test_repeated_cancellation_redelivers_unfinished_records(orders):
 def test_partitions_resume_only_while_consumer_is_open(closing):
     """Handlers may still finish between close() and the revocation."""
     consumer = mock.Mock(closing=False)
-    group = mock.Mock()
-    feeder = RecordFeeder(mock.Mock(consumer=consumer, group=group, sources={}), None, None, None)
+    assignment = mock.Mock()
+    feeder = RecordFeeder(mock.Mock(consumer=consumer, assignment=assignment, sources={}), None, None, None)
     feeder._tracker.has.return_value = False
     feeder._throttle(("orders", 0))
     consumer.closing = closing
     feeder.resume_ready()
-    group.assignment.throttle.assert_called_with(("orders", 0), closing)
+    assignment.throttle.assert_called_with(("orders", 0), closing)
 
 
 @pytest.mark.parametrize("has_factory", [False, True])

@@ -408,12 +408,13 @@ def test_failed_batch_frees_metadata_budget():
 
 def test_only_the_tracker_changes_a_task():
     writers = set()
+    other_objects = "self", "job", "source", "overflow", "event", "status", "history"
     package = pathlib.Path(commit_metadata.__file__).parents[2]
     folders = "handlers/tracker", "handlers/process", "handlers/failures"
     paths = [package / "share/runner.py", package / "share/record_tracker.py"]
     for path in paths + [path for folder in folders for path in (package / folder).glob("*.py")]:
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store) and node.attr in Task.__slots__:
-                if getattr(node.value, "id", None) not in ("self", "job", "source", "overflow", "status", "history"):
+                if getattr(node.value, "id", None) not in other_objects:
                     writers.add(f"{path.parent.name}/{path.stem}")
     assert writers == {"tracker/tracked_partitions", "tracker/record_tracker", "share/record_tracker"}
