@@ -89,7 +89,7 @@ class RecordFeeder:
         self._take = take
         self._forwarded = forwarded
         self._on_rewind = on_rewind
-        self._throttled: set[TP] = set()  # independent of the application's pause()
+        self.throttled: set[TP] = set()  # independent of the application's pause()
         self._active: dict[TP, None] = {}  # in the latest batch, or not idle after the previous one
         self._scanned_at = float("-inf")
 
@@ -264,19 +264,19 @@ class RecordFeeder:
 
     def _throttle(self, tp: TP) -> None:
         if not self._consumer.closing:
-            self._throttled.add(tp)
+            self.throttled.add(tp)
             self._assignment.throttle(tp, True)
 
     def resume_ready(self) -> None:
         """Resume the throttled partitions that have buffer space again."""
-        for tp in [tp for tp in self._throttled if self._state(tp) != LOADING]:
+        for tp in [tp for tp in self.throttled if self._state(tp) != LOADING]:
             if not (self._tracker.has(tp) and self._tracker.is_full(tp, self._resume_capacity, clock.now())):
                 self.resume([tp])
 
     def resume(self, tps: Collection[TP] | None = None) -> None:
         """Release the backpressure on these partitions, by default all."""
-        for tp in list(self._throttled if tps is None else self._throttled.intersection(tps)):
-            self._throttled.discard(tp)
+        for tp in list(self.throttled if tps is None else self.throttled.intersection(tps)):
+            self.throttled.discard(tp)
             if not self._consumer.closing:
                 self._assignment.throttle(tp, False)
 

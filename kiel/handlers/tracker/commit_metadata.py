@@ -21,6 +21,7 @@ have no metadata, so a restart redelivers more.
 """
 
 import base64
+import itertools
 import math
 import zlib
 from collections.abc import Iterator, Mapping
@@ -128,6 +129,14 @@ def _pairs(values: dict[int, int], at: int, base: int = 0) -> Iterator[int]:
         yield offset - at
         yield value - base
         at = offset
+
+
+def count_ranges(text: str) -> int:
+    """Return the number of finished ranges in a result of ``write``, without decoding them."""
+    if not text:
+        return 0
+    _offset, _begun, runs = itertools.islice(_varints(zlib.decompress(base64.b64decode(text[len(MARK) :]))), 3)
+    return runs // 2
 
 
 def is_reset(text: str) -> bool:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from kiel.handlers.tracker.aborted_range import AbortedRange
-from kiel.handlers.tracker.commit_metadata import CommitMetadata, max_varint_bytes
+from kiel.handlers.tracker.commit_metadata import CommitMetadata, count_ranges, max_varint_bytes
 from kiel.handlers.tracker.key_queues import KeyQueues
 from kiel.type_aliases import TP
 lazy from kiel.consuming.fetching.deserializer_holds import HoldStatus
@@ -354,6 +354,12 @@ class PartitionState:
             done = _joined(done + [(max(first, unread), stop) for first, stop in self._done])
         attempts.update((offset, times) for offset, times in self._attempts.items() if offset >= unread)
         return CommitMetadata(self.offset, self.begun, done, attempts, not_before, backoffs)
+
+    def is_truncated(self, metadata: CommitMetadata, text: str) -> bool:
+        """Whether `text`, which encodes a result of ``metadata``, omits finished records."""
+        if self.overflow and len(metadata.done) >= MAX_RANGES:
+            return True
+        return bool(metadata.done) and count_ranges(text) < len(metadata.done)
 
     def _gaps(self, overflow: KeyBacklogOverflow) -> Iterator[tuple[int, int]]:
         """Yield the ranges of received offsets that are neither buffered nor deferred."""

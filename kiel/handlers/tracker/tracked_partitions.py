@@ -19,6 +19,7 @@ class TrackedPartitions:
     ``is_open`` is the gate: it returns whether handlers may start for a source partition. Its owner sets it, and calls
     ``reopen`` when it may have become true. ``on_queued``, if set, is called with the Task that holds the key of
     each new record that must wait. ``on_held`` is called when a partition's records begin to wait for its next commit.
+    ``on_truncated`` is called with a partition whose commit metadata omits finished records.
 
     :param concurrency: maximum number of running records
     :param max_attempts: number of attempts before a record's retries are exhausted
@@ -50,6 +51,7 @@ class TrackedPartitions:
         self.is_open: Callable[[TP], bool] = lambda source: True
         self.on_queued: Callable[[Task], None] | None = None
         self.on_held: Callable[[], None] = lambda: None
+        self.on_truncated: Callable[[PartitionState], None] = lambda partition: None
         # Partitions that have given up their turn because the gate was closed
         self._withheld: dict[PartitionState, None] = {}
         self._partitions: dict[TP, PartitionState] = {}
@@ -383,6 +385,17 @@ class TrackedPartitions:
                 found.append(tp)
         return found
 
+    def busy_heads(self, full: Collection[TP]) -> list[Task]:
+        """Return the oldest record of each `full` partition that busy keys keep from using free concurrency slots."""
+        found = []
+        for tp, partition in self._partitions.items():
+            if tp not in full or partition.ready or self.running >= self._concurrency:
+                continue
+            head = partition.tasks.get(partition.offset)
+            if head is not None and head.state == RUNNING and not head.is_failing and partition.queues.count(head):
+                found.append(head)
+        return found
+
     # -- commits
 
     def offsets(self) -> dict[TP, int]:
@@ -411,6 +424,8 @@ class TrackedPartitions:
             # The metadata shows a later consume() that records may be waiting in retry topics.
             has_retries = partition.delay == NONE and len(partition.queues.partitions) > 1
             text = commit_metadata.write(metadata, self.max_characters, self._is_exact, is_required=has_retries)
+            if partition.is_truncated(metadata, text):
+                self.on_truncated(partition)
             commit = Commit(metadata.offset, text)
             if partition.is_held or commit != partition.committed:
                 found[partition.tp] = commit
