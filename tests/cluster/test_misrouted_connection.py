@@ -205,8 +205,7 @@ def test_other_errors_cause_no_reconnection(cause, logbook):
         count = len(kafka.brokers[0].connections)
         cause(kafka)
         yield poll_for(consumer, REFUSED_SECONDS)
-        # A deletion causes a rebalance, in which the member reads the pause marker on a connection of its own.
-        assert len(kafka.brokers[0].connections) == count + (cause is delete_topic)
+        assert len(kafka.brokers[0].connections) == count
         kafka.brokers[0].on("offset_commit", None)
         logbook.allow("")
         yield consumer.close()
