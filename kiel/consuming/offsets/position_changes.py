@@ -142,14 +142,12 @@ class PositionChanges:
     def committable_after_reset(self, tp: TP, offset: int) -> int:
         """Return the `offset` of a reset, or that of an earlier, retained and unacknowledged record."""
         topic, partition = tp
-        first = (
-            self._assignment.batches.open[topic].first_offset(partition)
-            if partition in self._assignment.batches.unacked(topic)
-            else None
-        )
-        return (
-            offset if first is None else min(offset, self._assignment.assigned_reader(tp).progress.rewind_offset(first))
-        )
+        if partition not in self._assignment.batches.unacked(topic):
+            return offset
+        first = self._assignment.batches.open[topic].first_offset(partition)
+        if first is None:
+            return offset
+        return min(offset, self._assignment.assigned_reader(tp).progress.rewind_offset(first))
 
     def resume_after_truncation(self, tp: TP, offset: int, leader_epoch: int) -> None:
         """Move back to the truncation `offset`. It may be committed only if the records before it are acknowledged."""

@@ -387,9 +387,11 @@ class TrackedPartitions:
 
     def busy_heads(self, full: Collection[TP]) -> list[Task]:
         """Return the oldest record of each `full` partition that busy keys keep from using free concurrency slots."""
+        if self.running >= self._concurrency:
+            return []
         found = []
         for tp, partition in self._partitions.items():
-            if tp not in full or partition.ready or self.running >= self._concurrency:
+            if tp not in full or partition.ready:
                 continue
             head = partition.tasks.get(partition.offset)
             if head is not None and head.state == RUNNING and not head.is_failing and partition.queues.count(head):
